@@ -18,7 +18,7 @@ use crate::inspect::checkpoint::CheckpointView;
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::{LegacyRestart, Outcome};
 use crate::inspect::log::{Entry, Found};
-use crate::inspect::restart::{Members, Restart, refusal, shortfall};
+use crate::inspect::restart::{Members, Restart, VOUCH, refusal, shortfall};
 use crate::inspect::survey::{Show, require_directory, survey};
 use crate::output;
 
@@ -123,9 +123,15 @@ impl Args {
             report.no_way_back = way_back(&restart.legacy, start, &dir);
             report.changes.extend(Takeover::find(&OsDisk, &self.dir)?.iter().map(ToString::to_string));
             let shortfall = shortfall(&dir)?;
-            report.no_way_back.extend(shortfall.as_ref().map(|_| LegacyBarrier::Learning.to_string()));
+            // Earlier releases have left no guard in an empty directory.
+            let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
+            let is_unguarded =
+                is_empty && start.relearn.is_none() && matches!(restart.identity, IdentityAtStart::Kept(_));
+            report
+                .no_way_back
+                .extend((shortfall.is_some() || is_unguarded).then(|| LegacyBarrier::Learning.to_string()));
             report.dangers.extend(shortfall.map(|note| {
-                format!("this library starts, but does not vote before the other members have made up for this: {note}")
+                format!("this library starts, but does not vote before the other members have made up for this: {note}. {VOUCH}")
             }));
         }
         report.no_way_back.splice(0..0, guard(&dir, restart.start().ok()));

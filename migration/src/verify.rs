@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use rsl_core::storage::{IdentityAtStart, Note, OsDisk};
 use serde_json::json;
 
-use crate::inspect::restart::{Members, plan_start, refusal};
+use crate::inspect::restart::{Members, VOUCH, plan_start, refusal, shortfall};
 use crate::inspect::survey::{ShowNothing, Surveyed, survey};
 use crate::inspect::{identity, store, write_problems};
 use crate::output;
@@ -15,7 +15,7 @@ use crate::output;
 /// Check a log, a checkpoint, defunct.txt or a whole member directory, block checksums included.
 ///
 /// Prints nothing if everything is intact, except a note for a directory whose state is on disk: its store is not checked.
-/// Exit code 0: intact; 1: damaged, or a replica would not start on the directory, or it contains no replica files, or the
+/// Exit code 0: intact; 1: damaged, or a replica would not start or not vote on the directory, or it contains no replica files, or the
 /// file only points to a state on disk and so is no backup, with one line for each problem; 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -57,6 +57,8 @@ impl Args {
                 }
             }
             problems.lines.extend(refusal(dir, &start));
+            let shortfall = if start.outcome.is_ok() { shortfall(dir)? } else { None };
+            problems.lines.extend(shortfall.map(|note| format!("{note}. {VOUCH}")));
             pointer = start.outcome.as_ref().ok().and_then(|start| store::needed_by(&dir.path, start));
         } else {
             pointer = store::pointer_in(&self.path);

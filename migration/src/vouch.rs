@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use rsl_core::storage::OsDisk;
 use rsl_core::storage::tools::vouch;
 
+use crate::inspect::dir::WorkingDir;
+use crate::inspect::restart::shortfall;
 use crate::output;
 
 /// Let a replica vote that waits because its directory is empty or has lost something.
@@ -23,7 +25,15 @@ impl Args {
     /// Runs the command.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        match vouch(&OsDisk, &self.directory) {
+        // The directory shows that only after its first start.
+        let will_wait = || {
+            WorkingDir::open(&self.directory).and_then(|dir| shortfall(&dir)).is_ok_and(|note| note.is_some())
+        };
+        let vouched = match vouch(&OsDisk, &self.directory) {
+            Err(_) if will_wait() => rsl_core::storage::vouch(&OsDisk, &self.directory),
+            vouched => vouched,
+        };
+        match vouched {
             Ok(()) => {
                 output::print_line(format_args!(
                     "vouched for {}: its replica votes as soon as it has caught up",

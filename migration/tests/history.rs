@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use migration::host::ports::PortLease;
+use migration::host::ports::{PortLease, lease};
 use migration::host::{Cluster, HostSettings, Member, Template};
 use rsl_core::format::{PROGRESS_FILE, Progress};
 use rsl_core::storage::{OsDisk, read_lineage, read_record};
@@ -191,26 +191,71 @@ fn an_old_directory_learns_before_it_votes() {
 /// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
 #[test]
 fn deleted_files_are_replaced() {
-    for deletes_directory in [false, true] {
-        let mut set = Three::serving();
-        let place = set.secondary();
-        if deletes_directory {
-            // The member would create new files in a directory that is deleted file by file.
-            let deleted = set.directory(place).with_extension("deleted");
-            fs::rename(set.directory(place), &deleted).unwrap();
-            fs::remove_dir_all(deleted).unwrap();
-        } else {
-            fs::remove_file(set.directory(place).join("0.log")).unwrap();
-        }
-        set.until_said(place, "0.log were deleted or cut while it runs");
-        set.replicate();
-        set.until_said(place, "a new checkpoint has replaced the deleted files");
-        set.until_all_have(10);
-        (0..3).for_each(|place| set.cluster.kill(place));
-        [place, (place + 1) % 3].into_iter().for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
-        set.replicate();
-        set.until("it has all", |cluster| cluster.status(place).is_ok_and(|status| status["count"] == 15));
+    let mut set = Three::serving();
+    let place = set.secondary();
+    fs::remove_file(set.directory(place).join("0.log")).unwrap();
+    set.until_said(place, "0.log were deleted or cut while it runs");
+    set.replicate();
+    set.until_said(place, "a new checkpoint has replaced the deleted files");
+    set.until_all_have(10);
+    (0..3).for_each(|place| set.cluster.kill(place));
+    [place, (place + 1) % 3].into_iter().for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
+    set.replicate();
+    set.until("it has all", |cluster| cluster.status(place).is_ok_and(|status| status["count"] == 15));
+}
+
+/// What the members acknowledge after the rename is in the directories that they have started on [HARD-399].
+#[test]
+fn renamed_directories_keep_everything() {
+    let mut set = Three::serving();
+    let moved = |set: &Three, place| set.directory(place).with_extension("moved");
+    (0..3).for_each(|place| fs::rename(set.directory(place), moved(&set, place)).unwrap());
+    (0..3).for_each(|place| set.until_said(place, "was renamed or unmounted"));
+    set.replicate();
+    set.until_all_have(10);
+    for place in 0..3 {
+        set.cluster.kill(place);
+        assert!(!set.directory(place).exists());
+        fs::rename(moved(&set, place), set.directory(place)).unwrap();
     }
+    (0..3).for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
+    set.replicate();
+    set.until_all_have(15);
+}
+
+/// The member stays out until it is restarted, and then returns like a wiped one [HARD-399].
+#[test]
+fn a_deleted_directory_is_not_created_again() {
+    let mut set = Three::serving();
+    let place = set.secondary();
+    let deleted = set.directory(place).with_extension("deleted");
+    fs::rename(set.directory(place), &deleted).unwrap();
+    fs::remove_dir_all(deleted).unwrap();
+    set.until_said(place, "its directory was deleted while it runs");
+    set.replicate();
+    assert!(!set.directory(place).exists());
+    set.cluster.kill(place);
+    set.cluster.restart(place, PATIENCE).unwrap();
+    set.until_all_have(10);
+}
+
+/// Only our small files are left on the machine, and they do not keep it from founding another set [V7-55].
+#[test]
+fn a_cleaned_machine_serves_under_another_id() {
+    let mut set = Three::serving();
+    set.cluster.kill(0);
+    for file in fs::read_dir(set.directory(0)).unwrap().map(|entry| entry.unwrap().path()) {
+        if file.extension().is_some_and(|end| end == "log" || end == "codex") {
+            fs::remove_file(file).unwrap();
+        }
+    }
+    let port = lease(1).unwrap();
+    let member = Member::on_loopback("201", port[0].first());
+    let old = set.cluster.host(0).settings().clone();
+    let settings = HostSettings { members: vec![member.clone()], member, ..old };
+    set.cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), vec![settings], PATIENCE).unwrap();
+    set.replicate();
+    assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
 }
 
 /// A member is seeded with a copy of a peer's directory, as legacy operators do.

@@ -175,6 +175,20 @@ fn a_directory_with_a_past_opens() {
     assert!(read_record(&OsDisk, &dir).unwrap().unwrap().past.history.starts_with(&past.history[..3]));
 }
 
+/// The directory tells the ballots of this library from those of a legacy program [V7-48].
+#[test]
+fn a_directory_with_its_highest_ballot_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("ballot", base.path());
+    inspected(&dir);
+    let ballot = || read_record(&OsDisk, &dir).unwrap().unwrap().past.highest_ballot.unwrap();
+    let before = ballot();
+    assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
+    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    assert!(ballot() > before);
+}
+
 /// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without that member.
 #[test]
 fn a_directory_with_a_non_voting_member_opens() {

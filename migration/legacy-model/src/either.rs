@@ -161,7 +161,7 @@ impl Consensus for Core {
         has_identity() -> bool, deadline() -> Option<Instant>, version() -> ProtocolVersion, status() -> Status,
         role() -> Role, is_primary() -> bool, passed() -> Decree, accepted() -> Decree, is_pipelining() -> bool,
         return_mark() -> Option<Position>, must_relearn() -> bool, has_held() -> Decree,
-        waits_for() -> Option<Wait>, has_founded() -> bool, reached() -> (Position, u32),
+        waits_for() -> Option<Wait>, has_founded() -> bool, is_fetching() -> bool, reached() -> (Position, u32),
         unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
         absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
     }

@@ -85,6 +85,13 @@ impl RestoreArgs {
         })?;
         let (decree, cut) = (point.backup_decree(), point.cut().to_string());
         let source = point.source_set().map(|set| set.to_string());
+        let left_out = point.unproved_requests();
+        if left_out > 0 && !self.json {
+            crate::output::print_error(format_args!(
+                "warning: the last {left_out} requests in the logs, from {cut} on, are left out: the logs do not prove that they were \
+                 committed, but they may have been acknowledged. `rsl recover` keeps them (see docs/RECOVERY.md#a-majority-is-gone)"
+            ));
+        }
         let text = line(format_args!(
             "the state after decree {decree} and the requests{} before {cut} are in {}; the new set is {set}",
             source.as_ref().map(|set| format!(" of set {set}")).unwrap_or_default(),
@@ -92,7 +99,7 @@ impl RestoreArgs {
         ));
         Ok(Done(
             text,
-            json!({ "decree": decree.0, "until": cut, "oldSet": source, "directories": made, "set": set }),
+            json!({ "decree": decree.0, "until": cut, "leftOut": left_out, "oldSet": source, "directories": made, "set": set }),
         ))
     }
 

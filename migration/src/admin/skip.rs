@@ -1,8 +1,10 @@
 //! `rsl skip`: shows the command that has ended a member, and orders the member to skip it.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use rsl_core::format::Repair;
 use rsl_core::storage::tools::{cancel_skip, order_skip, without_history};
@@ -12,19 +14,23 @@ use serde_json::json;
 
 use super::{Done, finish, line, member_id};
 
+/// How long the command waits for a member that is about to end again, and the pause between two attempts.
+const PATIENCE: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(10);
+
 /// Skip a command that ends every member of a service on `Replicated`.
 ///
-/// Without a position it only shows where the member has ended. Otherwise stop all members, run it on the directory of each, and start
-/// them. They skip the command when all of them have the order. It is refused for a member that has not ended there, because that may have applied the command; if that
-/// member runs, the others take its state and skip nothing. Exit code 0: done; 1: refused.
+/// Without a position it only shows where the member has ended. Otherwise run it on the directory of each member that has ended, and
+/// start that member. When all have the order, they commit the skip as a log entry. It is refused for a member that has not ended there,
+/// because that may have applied the command; the others then take its state and skip nothing. Exit code 0: done; 1: refused.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SkipArgs {
     /// The member directory, which holds its logs.
     directory: PathBuf,
     /// The position of the command, such as 17.3.
     position: Option<CommandPosition>,
-    /// Members that have not ended there, and stay down until the command is skipped. If one of them has applied it, a client may have
-    /// an answer that the set will not keep.
+    /// Members that have not ended there, and stay down until the command is skipped. The others must be a majority. If one of these
+    /// has applied the command, a client may have an answer that the set will not keep.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = member_id, requires = "position")]
     without: Vec<MemberId>,
     /// Take the order back, as long as the members have not agreed on it.
@@ -45,11 +51,14 @@ impl SkipArgs {
         let (disk, directory): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), &self.directory);
         let (position, text) = match self.position {
             Some(position) => {
-                order_skip(&disk, directory, position, &self.without)?;
+                self.order(&disk, position)?;
                 if self.without.is_empty() {
                     (position, "is skipped when all members have this order and run")
                 } else {
-                    (position, "is skipped when all members but those of --without have this order and run")
+                    (
+                        position,
+                        "is skipped when all members but those of --without have this order and run, if they are a majority",
+                    )
                 }
             }
             None if self.cancel => (cancel_skip(&disk, directory)?, "is applied at the next start"),
@@ -59,6 +68,23 @@ impl SkipArgs {
             format!("the command at position {position} {text}"),
             json!({ "position": position.to_string() }),
         ))
+    }
+
+    /// A service manager starts a member again and again, and each time that holds its directory until it ends at the command.
+    fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
+        let (until, has_ended) = (Instant::now() + PATIENCE, || {
+            read_execution(&OsDisk, &self.directory).is_ok_and(|note| note.unfinished.is_some())
+        });
+        loop {
+            match order_skip(disk, &self.directory, position, &self.without) {
+                Err(error)
+                    if error.kind() == ErrorKind::ResourceBusy && has_ended() && Instant::now() < until =>
+                {
+                    std::thread::sleep(PAUSE)
+                }
+                ordered => return ordered,
+            }
+        }
     }
 
     fn show(&self) -> std::io::Result<Done> {

@@ -164,6 +164,7 @@ impl Entry<'_> {
             Kind::Check { .. } => ("check".to_owned(), None, command),
             Kind::Version(version) => (format!("version={version}"), None, command),
             Kind::ResetTime => ("reset-time".to_owned(), None, command),
+            Kind::Skip(position) => (format!("skip={position}"), None, command),
             other => (format!("{other:?}").to_lowercase(), None, command),
         }
     }

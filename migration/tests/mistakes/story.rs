@@ -23,6 +23,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     vec![
         trial("a_set_survives_the_mistakes_of_its_service", a_set_survives_the_mistakes_of_its_service),
         trial("a_command_that_ends_the_process_is_named", a_command_that_ends_the_process_is_named),
+        trial("a_kept_directory_with_a_skip_opens", a_kept_directory_with_a_skip_opens),
     ]
 }
 
@@ -194,4 +195,20 @@ fn a_command_that_ends_the_process_is_named() {
     all_read(&mut set, r#"{"a":"1"}"#);
     set.kill(1);
     says(set.rsl("skip data/1 --cancel"), false, "is final");
+}
+
+/// [V7-52]
+fn a_kept_directory_with_a_skip_opens() {
+    let mut set = Set::start(1, 1);
+    set.kill(1);
+    fs::create_dir_all(set.path("kept/1")).unwrap();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/directories/skipped")).unwrap() {
+        let file = file.unwrap();
+        fs::copy(file.path(), set.path("kept/1").join(file.file_name())).unwrap();
+    }
+    // There is no checkpoint, so the replay meets the command.
+    says(set.rsl("inspect kept/1 --commands"), true, "skip=3.0");
+    set.data = "kept";
+    set.restart(1, 1);
+    all_read(&mut set, r#"{"a":"1","b":"2"}"#);
 }

@@ -5,12 +5,15 @@ use std::time::Duration;
 use crate::engine::{AppendSeq, Event, SaveRequest};
 use crate::files::Files;
 use crate::format::{Progress, Record};
+use crate::node::Mark;
 use crate::storage::{LogWriteError, LogWriter};
 use crate::types::{Decree, Instant};
 
 /// The records of a turn that must become durable. They are written in order and synced once.
 #[derive(Debug, Default)]
 pub struct Batch {
+    /// What the directory has to say before the records.
+    pub marks: Vec<Mark>,
     /// The records, each with the name of the log file that it begins, if it does [STOR-23].
     pub records: Vec<(Record, Option<Decree>)>,
     /// The number of the last of them.
@@ -25,7 +28,7 @@ pub struct Batch {
 
 impl Batch {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.defunct.is_none() && self.members.is_none()
+        self.marks.is_empty() && self.records.is_empty() && self.defunct.is_none() && self.members.is_none()
     }
 
     /// The size of the records in the log.
@@ -53,23 +56,22 @@ pub struct Written {
     pub(crate) members: Option<(Box<SaveRequest>, bool)>,
     /// A chosen decree that the log holds.
     pub(crate) held: Option<Decree>,
+    /// The number of marks.
+    pub(crate) marks: usize,
 }
 
 impl Appended {
-    /// Appends the records of the batches, and writes a member set.
+    /// Writes the marks of the batches, appends their records, and writes a member set.
     ///
     /// # Errors
     /// When the log has failed.
     pub fn new(files: &Files, log: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
         let mut all = Appended::default();
         for batch in batches {
-            if batch.records.iter().any(|(_, new_log)| new_log.is_some()) {
-                let directory = files.directory();
-                directory.reclaim().map_err(|error| LogWriteError {
-                    path: directory.path().to_owned(),
-                    reason: error.to_string(),
-                })?;
-            }
+            all.written.marks += batch.marks.len();
+            batch.marks.into_iter().try_for_each(|mark| mark.write(files)).map_err(|error| {
+                LogWriteError { path: files.directory().path().to_owned(), reason: error.to_string() }
+            })?;
             batch.records.iter().try_for_each(|(record, new_log)| log.append(record, *new_log))?;
             all.written.through = batch.through.or(all.written.through);
             all.defunct = batch.defunct.or(all.defunct);

@@ -246,7 +246,9 @@ impl World<'_> {
         let is_excused = |process: &Process| {
             process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
         };
-        let may_fail = may_fail || (self.course.is_open() && known.process.as_ref().is_some_and(is_excused));
+        let may_fail = may_fail
+            || ((self.course.is_open() || known.has_refused)
+                && known.process.as_ref().is_some_and(is_excused));
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
         match outcome {
             SaveOutcome::Done { decree, .. } => {

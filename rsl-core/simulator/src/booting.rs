@@ -43,8 +43,15 @@ impl World<'_> {
         if !healed && !is_legacy && self.rng.chance(40) {
             known.disk.arm(self.rng.below(12));
         }
-        let fails_to_load = !healed && can_spare && self.rng.chance(150);
-        known.has_suffered |= fails_to_load;
+        let fails_to_load =
+            !healed && self.rng.chance(if can_spare { 150 } else { 20 }) && (can_spare || !is_legacy);
+        let refused_loads = if fails_to_load { self.rng.pick(&[1, 1, u32::MAX]) } else { 0 };
+        known.has_refused = fails_to_load;
+        // The old library may give up files for it.
+        known.has_suffered |= fails_to_load && is_legacy;
+        if !self.plan.models.contains(&true) && self.rng.chance(100) {
+            known.disk.clean(self.now.since(Instant(0)));
+        }
         known.written = Written::default();
         self.trace.explain(|| {
             known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
@@ -65,7 +72,7 @@ impl World<'_> {
             last_stop: known.last_stop.take(),
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
-            fails_to_load,
+            refused_loads,
             is_listed,
             has_suffered: known.has_suffered,
             standing: known.standing,

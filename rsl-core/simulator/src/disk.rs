@@ -7,6 +7,7 @@ mod copy;
 mod damage;
 mod describe;
 mod loss;
+mod place;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,6 +19,7 @@ use super::rng::Rng;
 pub(super) use damage::Harm;
 pub(super) use loss::Loss;
 use parking_lot::Mutex;
+pub(super) use place::ByPath;
 use rsl_core_storage::mem::{Content, PowerFailure, State};
 use rsl_core_storage::{DirEntry, DirLock, Disk, DiskFile, LockError, MemDisk, OpenMode};
 
@@ -53,6 +55,10 @@ struct Condition {
     /// What is wrong with the stored bytes.
     wounds: Vec<damage::Wound>,
     has_been_harmed: bool,
+    /// How often a file was opened or a directory was listed.
+    uses: u64,
+    /// What the path of the member directory leads to instead.
+    stand_in: Option<MemDisk>,
 }
 
 impl SimDisk {
@@ -77,8 +83,14 @@ impl SimDisk {
         self.condition.lock().memory = Some(directory.to_owned());
     }
 
+    /// It rises with everything that could wait for the device, but for reads of open files.
+    pub(super) fn uses(&self) -> u64 {
+        self.condition.lock().uses + self.changes()
+    }
+
     /// The process that used it is gone.
     pub(super) fn crash(&self, crash: Crash, rng: &mut Rng) {
+        self.condition.lock().stand_in = None;
         if crash == Crash::Kill {
             return self.end_process();
         }
@@ -149,6 +161,7 @@ impl Deref for SimDisk {
 
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.condition.lock().uses += 1;
         self.disk.open(path, mode)
     }
 
@@ -161,6 +174,7 @@ impl Disk for SimDisk {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
+        self.condition.lock().uses += 1;
         self.disk.list(directory)
     }
 

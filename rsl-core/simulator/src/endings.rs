@@ -90,6 +90,7 @@ impl World<'_> {
                     return Err(Violation::new("PROTO-168", format!("the end of node {} waits", end.node)));
                 }
                 Due::End => {
+                    state.close_notes();
                     let last = state.order.lock().take_last(&state);
                     if let Some(process) = self.process(end) {
                         process.machine.executor().deliver(last);

@@ -168,6 +168,10 @@ impl World<'_> {
             Fault::OldDirectory { node, is_late, lasts } => self.shelve(node, is_late, lasts),
             Fault::RestoreOne { node, lasts } => return self.restore_one(node, lasts),
             Fault::DeleteFiles { node, checkpoints } => self.delete_files(node, checkpoints),
+            Fault::MoveDirectory { node, .. } if self.end(node).is_none() || self.is_legacy(node) => {
+                self.skip()
+            }
+            Fault::MoveDirectory { node, is_unmounted } => self.nodes[node].disk.move_away(is_unmounted),
             Fault::Unload { node } => match self.end(node) {
                 Some(end) if self.is_legacy(node) => self.command(end, Command::Stop(StopReason::Unloaded)),
                 Some(end) => self.ask_to_stop(end, StopReason::Unloaded),

@@ -13,9 +13,9 @@ use super::service::{Mended, NEWEST, POISON, STRAY, YEAR, with_payload};
 use super::world::{Check, Event, World};
 use rsl_core_node::replicated::{Kind, Position, Time};
 use rsl_core_node::{Grouping, Order};
-use rsl_core_protocol::format::Repair;
+use rsl_core_protocol::format::{Repair, Repairs};
 use rsl_core_protocol::types::{Decree, Instant, MemberId};
-use rsl_core_storage::tools::{cancel_skip, order_skip};
+use rsl_core_storage::tools::order_skip;
 use rsl_core_storage::{Disk, read_execution, read_repairs};
 
 /// The pause between two looks of the operator.
@@ -53,8 +53,8 @@ impl World<'_> {
         self.checker.population.bad_clock = self.plan.service.bad_clock;
         let Some(incident) = self.plan.service.incident else { return };
         for (place, node) in self.nodes.iter_mut().enumerate() {
-            node.build.fails_at_poison =
-                matches!(incident, Incident::Poison { immune } if immune != Some(place));
+            node.build.fails_at_poison = matches!(incident, Incident::Poison { immune } if immune != Some(place))
+                || incident == Incident::BadBuild { node: place };
             node.build.strays = incident == Incident::Stray { node: place };
         }
         self.course.is_open = true;
@@ -156,6 +156,7 @@ impl World<'_> {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
             (Incident::TimeAhead, _) => self.reset_time(),
             (Incident::Poison { immune }, _) => self.skip_poison(immune),
+            (Incident::BadBuild { node }, _) => self.skip_alone(node),
             (Incident::Stray { .. }, None) => self.plant(STRAY),
             (Incident::Stray { .. }, Some(position)) => self.take_states(position),
         };
@@ -288,6 +289,23 @@ impl World<'_> {
         });
     }
 
+    /// The order must come to nothing, and its member gets the state of one that has applied the command.
+    fn skip_alone(&mut self, node: usize) -> bool {
+        let ended = self.has_ended_at(node);
+        self.checker.population.planted.extend(ended);
+        let Some(position) = self.checker.population.planted.first().copied() else {
+            return self.plant(POISON);
+        };
+        let repairs = read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default();
+        if ended.is_some() && repairs == Repairs::default() {
+            let others: Vec<MemberId> =
+                (0..self.plan.initial).filter(|other| *other != node).map(member).collect();
+            self.run_tool(node, |disk, path| order_skip(disk, path, position, &others));
+        }
+        let is_past = |process: &Process| process.state.progress.finished() >= position.decree;
+        self.are_all_working() && self.members().flatten().all(is_past)
+    }
+
     fn skip_poison(&mut self, immune: Option<usize>) -> bool {
         let members = 0..self.plan.initial;
         let ended: Vec<(usize, Position)> =
@@ -324,17 +342,6 @@ impl World<'_> {
         if is_late && !is_agreed && self.course.left_out.is_empty() {
             self.course.since = self.now;
             if immune.is_some() {
-                // The member that can apply it may need the others to learn that it is chosen.
-                for node in members.filter(|node| repairs[*node].pending.is_some()) {
-                    if self.nodes[node]
-                        .process
-                        .as_ref()
-                        .is_none_or(|process| process.state.progress.lacks_state())
-                    {
-                        self.run_tool(node, |disk, path| cancel_skip(disk, path).map(drop));
-                    }
-                }
-                self.course.submitted_at = Some(self.now);
                 return false;
             }
             self.course.left_out =
@@ -343,8 +350,7 @@ impl World<'_> {
             self.course.left_out.clone().into_iter().for_each(|node| self.crash(node, Crash::Kill, LOOK));
         }
         let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
-        let has_paused = self.course.submitted_at.is_some_and(|at| self.now.since(at) > patience / 2);
-        for (node, _) in ended.into_iter().filter(|_| immune.is_none() || has_paused) {
+        for (node, _) in ended {
             let has_order = match &repairs[node].pending {
                 Some(Repair::Skip { without: known, .. }) => is_agreed || *known == without,
                 _ => repairs[node].skips.contains(&position),

@@ -50,8 +50,8 @@ pub(super) struct Machine {
     /// The clock of the process.
     pub(super) now: Cell<Instant>,
     pub(super) refuses_saves: Cell<bool>,
-    /// It fails to load the next checkpoint.
-    pub(super) fails_to_load: Cell<bool>,
+    /// It refuses to load so many further checkpoints.
+    pub(super) refused_loads: Cell<u32>,
     /// The decree of the checkpoint that the restart has chosen, or 0.
     pub(super) restored_from: Cell<Decree>,
     calls: RefCell<Vec<Call>>,
@@ -78,7 +78,7 @@ impl Machine {
             saves_like_ported: service.saves_like_ported,
             now: Cell::new(now),
             refuses_saves: Cell::default(),
-            fails_to_load: Cell::default(),
+            refused_loads: Cell::default(),
             restored_from: Cell::default(),
             calls: RefCell::default(),
         }
@@ -152,7 +152,8 @@ impl Host for Machine {
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool {
         let saved = checkpoint.map(|(reader, _)| (reader.header().executed, reader));
         let decree = saved.as_ref().map(|(decree, _)| *decree);
-        if saved.is_some() && self.fails_to_load.take() {
+        if saved.is_some() && self.refused_loads.get() > 0 {
+            self.refused_loads.set(self.refused_loads.get() - 1);
             return false;
         }
         self.restored_from.set(self.state.progress.executed());

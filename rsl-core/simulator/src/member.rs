@@ -16,7 +16,7 @@ use crate::rng::Rng;
 use crate::service::{Build, Store};
 use crate::start::file_settings;
 use crate::world::Check;
-use rsl_core_node::files::{FileSettings, Files, StoppedTimer};
+use rsl_core_node::files::{FileSettings, Files, StoppedTimer, look};
 use rsl_core_node::start::{Start, StartError, Started};
 use rsl_core_node::{
     Action, Appended, Due, Environment, NodeEvent, NodeSettings, Performed, ReplicaNode, Restoring,
@@ -111,6 +111,7 @@ impl Member {
             zeroes_ahead: 0,
             has_identity: true,
             restore: None,
+            is_restart: false,
             files: FileSettings { member: node.id, ..file_settings(plan, 0) },
             timer: Arc::new(StoppedTimer),
         };
@@ -180,7 +181,7 @@ impl Member {
         let files = &*self.files;
         for action in std::mem::take(&mut self.actions) {
             match action {
-                Action::Mark(mark) => mark.write(files).map_err(|why| fails(format!("{why:?}")))?,
+                Action::Look => self.mailbox.push(NodeEvent::Looked(Some(look(files, &self.machine.state)))),
                 Action::StoreIdentity => self.mailbox.push(NodeEvent::IdentityStored(files.write_identity())),
                 Action::Announce(identity) => self.identity = Some(*identity),
                 Action::Send(to, message) => {

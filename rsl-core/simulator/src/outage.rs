@@ -192,17 +192,14 @@ impl World<'_> {
         self.checker.history.members().into_iter().filter_map(node_of).find(waits)
     }
 
-    /// Repairs the others. What hangs is restarted.
+    /// Repairs the others. What has hung continues.
     fn end_outage(&mut self) {
         self.trace.note(self.now, &[32], || "the outage ends".to_owned());
         self.network.heal();
         self.absent.clear();
         for node in std::mem::take(&mut self.outside) {
-            let conditions = std::mem::take::<Conditions>(&mut self.nodes[node].conditions);
-            let frozen = self.nodes[node].process.as_ref().map_or(Instant(0), |process| process.frozen_until);
-            if frozen.max(conditions.hung_disk).max(conditions.hung_execution) > self.now {
-                self.crash(node, Crash::Kill, START);
-            }
+            self.nodes[node].conditions = Conditions::default();
+            self.thaw(node, self.now + FOR_GOOD / 2);
             self.lift(node);
             self.after(START, Event::Start(node));
         }

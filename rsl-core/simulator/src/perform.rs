@@ -10,6 +10,7 @@ use super::operator::invitations;
 use super::plan::{member, node_at, node_of};
 use super::process::{CallbackTask, Process};
 use super::world::{Check, Event, MAX_SPINS, World};
+use rsl_core_node::files::look;
 use rsl_core_node::{Action, NodeEvent, Observation};
 use rsl_core_protocol::engine::{
     AppendSeq, ConnectionId, Consensus, Destination, Event as EngineEvent, Report, Role,
@@ -22,6 +23,7 @@ use rsl_core_protocol::wire::Message;
 #[derive(Debug)]
 pub(super) enum FileTask {
     StoreIdentity,
+    Look,
     CleanUp,
     Scrub,
 }
@@ -86,7 +88,11 @@ impl World<'_> {
             return Ok(());
         };
         let (before, invitations) = (process.core().role(), invitations(&process.sockets));
+        let uses = self.nodes[node].disk.uses();
         let actions = self.run_node(end)?;
+        if self.nodes[node].disk.uses() != uses {
+            return Err(Violation::new("HARD-399", format!("the loop of node {node} waits for a file")));
+        }
         let after = self.process(end).map_or(before, |process| process.core().role());
         self.check_leases()?;
         self.check_service(node)?;
@@ -187,7 +193,7 @@ impl World<'_> {
         let (node, now) = (end.node, self.now);
         let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
         match action {
-            Action::Mark(mark) => mark.write(&process.files).or_else(|why| self.die_of_disk(end, &why))?,
+            Action::Look => self.begin_file_task(end, FileTask::Look),
             Action::StoreIdentity => self.begin_file_task(end, FileTask::StoreIdentity),
             Action::Announce(identity) => {
                 let settled = identity.0.claim.settled;
@@ -263,6 +269,11 @@ impl World<'_> {
         let Some(process) = self.process(end) else { return Ok(()) };
         match task {
             FileTask::StoreIdentity => self.store_identity(end),
+            FileTask::Look => {
+                let sight = look(&process.files, &process.state);
+                self.handle(end, NodeEvent::Looked(Some(sight)))?;
+                self.rest(end);
+            }
             FileTask::CleanUp => process.files.clean_up(),
             FileTask::Scrub if process.files.scrub(&|| true) => {
                 if !self.nodes[end.node].has_suffered && !self.nodes[end.node].disk.has_been_harmed() {

@@ -210,6 +210,9 @@ impl World<'_> {
         self.watch_witnesses(node);
         let known = &mut self.nodes[node];
         let Some(process) = &known.process else { return Ok(()) };
+        if known.disk.is_written_elsewhere() {
+            return Err(Violation::new("HARD-399", format!("node {node} writes outside its directory")));
+        }
         let has_lost = process.node.has_lost_files();
         if has_lost && known.slips.deleted.is_none() && !known.has_suffered {
             return Err(Violation::new(
@@ -219,6 +222,10 @@ impl World<'_> {
         }
         known.slips.deleted =
             known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
+        // It looks beside the loop, which a process or a disk that stands still puts off.
+        let stands_until =
+            process.frozen_until.max(known.conditions.slow_disk).max(known.conditions.hung_disk);
+        known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + NOTICES);
         if known.slips.deleted == Some(false) && self.now > known.slips.looks_at {
             if !has_new_files(&known.disk) {
                 return Err(Violation::new(

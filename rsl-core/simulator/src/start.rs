@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checker::{Checker, Violation};
-use super::disk::SimDisk;
+use super::disk::{ByPath, SimDisk};
 use super::log::{SimJournal, SimLog};
 use super::machine::{Call, Machine};
 use super::plan::{self, Defaults, Plan, member};
@@ -19,7 +19,7 @@ use rsl_core_node::files::{FileSettings, StoppedTimer};
 use rsl_core_node::start::{self, OtherRestore, StartError, Started};
 use rsl_core_node::{Action, NodeEvent, NodeSettings, ReplicaNode, Restoring};
 use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
-use rsl_core_protocol::format::Promise;
+use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise};
 use rsl_core_protocol::types::{Instant, Position, ProtocolVersion};
 use rsl_core_storage::{Disk, Note, RestoreError};
 
@@ -73,8 +73,8 @@ pub(super) struct Start<'a> {
     /// Its disk may fail: a failed start proves nothing.
     pub(super) faulty: bool,
     pub(super) refuses_saves: bool,
-    /// The application fails to load the newest checkpoint.
-    pub(super) fails_to_load: bool,
+    /// The application refuses so many checkpoints.
+    pub(super) refused_loads: u32,
     /// It is given the list of the founders.
     pub(super) is_listed: bool,
     /// Its directory has been damaged or has lost files, now or earlier.
@@ -91,7 +91,7 @@ impl Start<'_> {
                 return NoStart::Disk;
             }
             let text = format!("node {} does not start: {error}", self.node);
-            if self.disk.is_wounded() || self.fails_to_load || self.standing == Standing::Lost {
+            if self.disk.is_wounded() || self.refused_loads > 0 || self.standing == Standing::Lost {
                 return NoStart::Refused(text);
             }
             NoStart::Violation(Violation::new("XFER-44", text))
@@ -175,7 +175,7 @@ impl Start<'_> {
         checker: &mut Checker,
     ) -> Result<Result<Found, StartError>, Violation> {
         let (plan, members) = (self.plan, self.plan.members());
-        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
+        let disk: Arc<dyn Disk> = Arc::new(ByPath(self.disk.clone()));
         if plan.journal_in_memory {
             self.disk.put_in_memory(Path::new(JOURNAL));
         }
@@ -191,17 +191,24 @@ impl Start<'_> {
             zeroes_ahead: plan.zeroes_ahead,
             has_identity: !self.is_legacy,
             restore,
+            is_restart: false,
             files: file_settings(plan, self.node),
             timer: Arc::new(StoppedTimer),
         };
         let (clock, id) = (Clock::new(rng, self.now), rng.bits());
         let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
         machine.refuses_saves.set(self.refuses_saves);
-        machine.fails_to_load.set(self.fails_to_load);
+        machine.refused_loads.set(self.refused_loads);
+        let before = (self.refused_loads > 0 && !self.has_suffered).then(|| self.history_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
             start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
-        machine.fails_to_load.set(false);
+        if let Some(before) =
+            before.filter(|_| machine.refused_loads.get() < self.refused_loads && !self.is_legacy)
+        {
+            self.check_untouched(&before)?;
+        }
+        machine.refused_loads.set(0);
         let mut mailbox = Vec::new();
         for call in machine.take_calls() {
             checker.called(self.node, &call)?;
@@ -258,6 +265,31 @@ impl Start<'_> {
             Err(violation) => return Err(violation),
         }
         Ok(None)
+    }
+
+    /// The logs and the checkpoints, each with the number of its file.
+    fn history_files(&self) -> Vec<(PathBuf, usize)> {
+        let state = self.disk.state();
+        let is_history = |path: &Path| path.extension().is_some_and(|end| end == "log" || end == "codex");
+        let files =
+            state.names.iter().filter(|(path, _)| is_history(path) && !path.ends_with(LEGACY_GUARD_FILE));
+        files.map(|(path, file)| (path.clone(), *file)).collect()
+    }
+
+    /// A start in which the application has refused a sound checkpoint leaves the history for the next one [HARD-374].
+    fn check_untouched(&self, before: &[(PathBuf, usize)]) -> Result<(), Violation> {
+        let after = self.history_files();
+        match before.iter().find(|file| !after.contains(file)) {
+            Some((path, _)) => {
+                let text = format!(
+                    "node {} gives up {} for a refusal of its application",
+                    self.node,
+                    path.display()
+                );
+                Err(Violation::new("refused load", text))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Whether damage has taken promises or votes, and the directory knows it.

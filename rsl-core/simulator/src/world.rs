@@ -119,6 +119,8 @@ pub(super) struct Node {
     pub(super) durable_log: Option<rsl_core_protocol::types::Decree>,
     /// Its directory has been damaged or has lost files, now or earlier.
     pub(super) has_suffered: bool,
+    /// Its application has refused checkpoints at its last start.
+    pub(super) has_refused: bool,
     /// Only `progress.dat` shows what it has lost, until a start has read that.
     pub(super) needs_progress: bool,
     /// It does not start with what is left of its files, and emptying the directory would destroy the last trace of a history.
@@ -218,6 +220,7 @@ impl<'a> World<'a> {
             written: Written::default(),
             durable_log: None,
             has_suffered: false,
+            has_refused: false,
             needs_progress: false,
             is_stranded: false,
             would_found_alone: false,
@@ -353,6 +356,31 @@ impl<'a> World<'a> {
         let running =
             (0..self.nodes.len()).filter(|node| counts(*node)).flat_map(|node| &self.nodes[node].process);
         running.map(|process| process.frozen_until).chain(last).fold(self.now, Instant::max)
+    }
+
+    /// Lets a node do now what was put off beyond `horizon`.
+    pub(super) fn thaw(&mut self, node: usize, horizon: Instant) {
+        let (Some(end), now) = (self.end(node), self.now) else { return };
+        for (key, event) in self.events.split_off(&(horizon, 0)) {
+            match *event {
+                Event::Worked(of)
+                | Event::Flushed(of)
+                | Event::SavedAside(of)
+                | Event::FileTask(of, _)
+                | Event::Alarm(of, _)
+                | Event::Piece(of, ..)
+                | Event::Greet(of, _)
+                    if of == end =>
+                {
+                    self.at(now, *event)
+                }
+                _ => drop(self.events.insert(key, event)),
+            }
+        }
+        if let Some(process) = self.process(end).filter(|process| process.frozen_until > horizon) {
+            (process.frozen_until, process.blocked_until, process.wake_at) = (now, now, None);
+            self.wake(end, now);
+        }
     }
 
     /// Until when a frozen process, or a disk or an application that hangs, puts this event off.

@@ -68,8 +68,12 @@ impl World<'_> {
         let bytes = batches.iter().map(Batch::bytes).sum();
         let lack = process.space.before_append(&process.files, process.clock.shows(now), bytes);
         let progress = batches.iter().rev().find_map(|batch| batch.progress);
-        let batches = Appended::new(&process.files, process.log.writer(), batches)
-            .map_err(|error| Violation::new("STOR-12", format!("node {node}: {error}")))?;
+        let has_marks = batches.iter().any(|batch| !batch.marks.is_empty());
+        let batches = match Appended::new(&process.files, process.log.writer(), batches) {
+            Ok(batches) => batches,
+            Err(error) if has_marks => return self.die_of_disk(end, &error).map(|()| None),
+            Err(error) => return Err(Violation::new("STOR-12", format!("node {node}: {error}"))),
+        };
         process.write = Some(Write { batches, begun: now, progress, turn: process.last_turn.take() });
         lack.into_iter().for_each(|event| self.give(end, event));
         self.counts.logs += logs;

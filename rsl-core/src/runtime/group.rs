@@ -93,6 +93,14 @@ impl ThreadGroup {
         Membership(Arc::clone(&self.0))
     }
 
+    /// Like [`join`](Self::join), but gives up when `is_hopeless` says so.
+    pub(crate) fn join_unless(&self, is_hopeless: impl Fn() -> bool) {
+        let mut running = self.0.running.lock();
+        while *running > 0 && !is_hopeless() {
+            self.0.ended.wait_for(&mut running, std::time::Duration::from_millis(100));
+        }
+    }
+
     /// Waits until all threads of the group have ended.
     pub(crate) fn join(&self) {
         let mut running = self.0.running.lock();

@@ -21,6 +21,8 @@ use crate::types::{MemberId, MemberSet, Node, ProtocolVersion};
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub(crate) config: Config,
+    /// The working directory as the program has named it. The start makes the one in `config` absolute.
+    pub(crate) given_dir: PathBuf,
     /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
     /// The rows and the values of the environment variables for TLS. Only the start knows whether the program has TLS of its own.
@@ -62,6 +64,7 @@ impl Setup {
     pub fn new(config: Config, version: ProtocolVersion, node: Node) -> Setup {
         let (runtime, tls) = (Runtime::process(), Tls::process());
         Setup {
+            given_dir: config.working_dir.clone(),
             config,
             named: Vec::new(),
             tls_variables: Vec::new(),
@@ -90,6 +93,24 @@ impl Setup {
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
         config.for_new_service(|setting| !setting.is_parameter);
         Setup::new(config, ProtocolVersion::V6, node)
+    }
+
+    /// The process may change its working directory while the replica runs [HARD-399].
+    pub(crate) fn with_absolute_paths(mut self) -> Setup {
+        self.given_dir.clone_from(&self.config.working_dir);
+        let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
+        let own_journal = self.own_journal.as_mut().map(|(_, path)| path);
+        // Another disk may have paths of its own.
+        if self.disk.is_none() {
+            for path in [Some(working_dir), journal.as_mut(), memory_journal.as_mut(), own_journal]
+                .into_iter()
+                .flatten()
+            {
+                // The start reports a path that cannot be used.
+                *path = std::path::absolute(&*path).unwrap_or_else(|_| path.clone());
+            }
+        }
+        self
     }
 
     /// For the C ABI and `rsl`: takes the default of new services for every setting that has that of ported ones.

@@ -11,8 +11,9 @@ use super::guard;
 use super::journal::{self, EarlierRuns};
 use super::takeover::SIGN_FILE;
 use crate::format::{
-    DEFUNCT_FILE, FileName, JOURNAL_FILE, JournalMark, PROGRESS_FILE, PROMISE_FILE, Promise, PromiseError,
-    TEMP_DIRECTORY, VOUCH_FILE, copy_mark, decode_defunct, encode_defunct, is_foreign, parse_copy_mark,
+    DEFUNCT_FILE, EXECUTION_FILE, FileName, JOURNAL_FILE, JournalMark, PROGRESS_FILE, PROMISE_FILE, Promise,
+    PromiseError, REPAIRS_FILE, TEMP_DIRECTORY, VOUCH_FILE, copy_mark, decode_defunct, encode_defunct,
+    is_foreign, parse_copy_mark,
 };
 use crate::types::{Ballot, Decree, MemberId, Position};
 
@@ -124,6 +125,8 @@ pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// A data directory in use. Opening it creates missing directories, takes the lock and empties `Temp`.
 pub struct Directory {
     pub(super) disk: Arc<dyn Disk>,
+    /// The disk on which the path may lead elsewhere, if the other one [holds](Disk::hold) the directory.
+    pub(super) by_path: Option<Arc<dyn Disk>>,
     path: PathBuf,
     temp: PathBuf,
     next_temp: AtomicU64,
@@ -212,7 +215,11 @@ impl Directory {
     pub(super) fn lock(disk: Arc<dyn Disk>, path: &Path) -> Result<Directory, DirectoryError> {
         create_leaf(&*disk, path)?;
         let lock = disk.lock(path)?;
-        Ok(Directory { lock: Mutex::new(Some(lock)), ..Directory::locked_by_caller(disk, path)? })
+        let (disk, by_path) = match disk.hold(path) {
+            Some(held) => (held, Some(disk)),
+            None => (disk, None),
+        };
+        Ok(Directory { lock: Mutex::new(Some(lock)), by_path, ..Directory::locked_by_caller(disk, path)? })
     }
 
     /// Like [`lock`](Self::lock), for a tool that has the lock already.
@@ -220,6 +227,7 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
+            // Without that file, an earlier release would conclude that a legacy program has run here.
             if entry.is_file && entry.name != SIGN_FILE {
                 let file = temp.join(&entry.name);
                 disk.remove(&file).map_err(failed(&file))?;
@@ -227,6 +235,7 @@ impl Directory {
         }
         Ok(Directory {
             disk,
+            by_path: None,
             path: path.to_owned(),
             temp,
             next_temp: AtomicU64::new(1),
@@ -259,7 +268,21 @@ impl Directory {
 
     /// Removes every sign that the directory has lost something, for the first member of a new set.
     pub(super) fn forget_loss(&self) -> io::Result<()> {
-        for name in LOSS_FILES {
+        self.forget(&LOSS_FILES)
+    }
+
+    /// Removes what is known of a history that the directory has none of. The doubt of an empty directory stays.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn forget_history(&self) -> io::Result<()> {
+        let doubt = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
+        self.guarded(|| self.replace(PROMISE_FILE, &doubt.encode()))?;
+        self.forget(&[PROGRESS_FILE, VOUCH_FILE, REPAIRS_FILE, EXECUTION_FILE])
+    }
+
+    fn forget(&self, names: &[&str]) -> io::Result<()> {
+        for name in names {
             match self.disk.remove(&self.path.join(name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed?,
@@ -297,7 +320,6 @@ impl Directory {
 
     /// Creates a file in `Temp` and opens it for writing.
     pub(super) fn new_temp(&self) -> io::Result<(PathBuf, Arc<dyn DiskFile>)> {
-        self.reclaim()?;
         let mut has_temp = false;
         loop {
             let number = self.next_temp.fetch_add(1, Ordering::Relaxed);
@@ -390,7 +412,6 @@ impl Directory {
     /// # Errors
     /// When the disk fails. Then the next start reads the journal.
     pub fn leave_journal(&self) -> io::Result<()> {
-        self.reclaim()?;
         *self.journal.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.disk.remove(&self.path.join(JOURNAL_FILE))?;
         self.disk.sync_dir(&self.path)?;

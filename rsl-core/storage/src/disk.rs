@@ -221,6 +221,13 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// When the lock is held or cannot be tried.
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError>;
+
+    /// The same disk, on which the paths below `directory` keep leading into the directory that has this path now: after it was
+    /// renamed, its volume was detached, or the process has changed its working directory. `None` if the disk cannot do that.
+    fn hold(&self, directory: &Path) -> Option<Arc<dyn Disk>> {
+        let _ = directory;
+        None
+    }
 }
 
 /// Reads a whole file of at most `limit` bytes.

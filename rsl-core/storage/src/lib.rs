@@ -9,7 +9,7 @@
 //! | `sys.rs` | the system calls that differ between operating systems |
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
-//! | `reclaim.rs` | a directory that is deleted or replaced while its replica runs |
+//! | `place.rs`, `held.rs` | a directory that is moved, deleted or replaced while its replica runs |
 //! | `identity.rs` | the identity file |
 //! | `progress.rs` | the progress file, and the file with which an operator vouches |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
@@ -58,6 +58,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 
+mod aside;
 mod checkpoint_reader;
 mod checkpoint_writer;
 mod conversion;
@@ -65,6 +66,8 @@ mod directory;
 mod disk;
 mod guard;
 mod header_check;
+#[cfg(all(feature = "os", target_os = "linux"))]
+mod held;
 mod history;
 mod identity;
 mod journal;
@@ -80,10 +83,10 @@ mod older_logs;
 mod os;
 mod outcome;
 mod parts;
+mod place;
 mod plan;
 mod preallocation;
 mod progress;
-mod reclaim;
 mod repairs;
 mod replay;
 mod restore;
@@ -123,6 +126,7 @@ pub use offline_replay::{RerunSaveError, rerun, save_rerun};
 #[cfg(feature = "os")]
 pub use os::OsDisk;
 pub use outcome::{Note, RestoreError, RestoreReason};
+pub use place::Whereabouts;
 pub use plan::{Plan, PlannedStart, plan};
 pub use preallocation::Preallocation;
 #[expect(deprecated, reason = "earlier names keep working")]

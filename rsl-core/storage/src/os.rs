@@ -164,7 +164,7 @@ impl DiskFile for OsFile {
 ///
 /// # Errors
 /// With the path, when the file cannot be examined: it may contain promises [HARD-64].
-fn examine(entry: &fs::DirEntry) -> io::Result<Option<fs::Metadata>> {
+fn examine(entry: &fs::DirEntry, shown: &Path) -> io::Result<Option<fs::Metadata>> {
     let path = entry.path();
     // This follows links, as opening the file does.
     let error = match fs::metadata(&path) {
@@ -182,6 +182,7 @@ fn examine(entry: &fs::DirEntry) -> io::Result<Option<fs::Metadata>> {
             _ => {}
         }
     }
+    let path = shown.join(entry.file_name());
     Err(io::Error::new(error.kind(), format!("{} cannot be examined: {error}", path.display())))
 }
 
@@ -252,19 +253,7 @@ impl Disk for OsDisk {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
-        let mut entries = Vec::new();
-        for entry in fs::read_dir(directory)? {
-            let entry = entry?;
-            let Some(metadata) = examine(&entry)? else { continue };
-            let modified = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
-            entries.push(DirEntry {
-                name: entry.file_name().to_string_lossy().into_owned(),
-                is_file: metadata.is_file(),
-                size: metadata.len(),
-                modified: modified.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO),
-            });
-        }
-        Ok(entries)
+        OsDisk::list_as(directory, directory)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
@@ -293,6 +282,30 @@ impl Disk for OsDisk {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         OsDisk::lock_with(directory, |path| options.open(path))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn hold(&self, directory: &Path) -> Option<Arc<dyn Disk>> {
+        super::held::Held::open(directory).map(|held| Arc::new(held) as _)
+    }
+}
+
+impl OsDisk {
+    /// Like [`Disk::list`]. Errors call the directory `shown`.
+    pub(super) fn list_as(directory: &Path, shown: &Path) -> io::Result<Vec<DirEntry>> {
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let Some(metadata) = examine(&entry, shown)? else { continue };
+            let modified = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+            entries.push(DirEntry {
+                name: entry.file_name().to_string_lossy().into_owned(),
+                is_file: metadata.is_file(),
+                size: metadata.len(),
+                modified: modified.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO),
+            });
+        }
+        Ok(entries)
     }
 }
 
@@ -346,6 +359,6 @@ impl OsDisk {
         let _ =
             open(&owner).and_then(|mut file| file.set_len(0).and_then(|()| file.write_all(text.as_bytes())));
         let directory_id = sys::file_id(&fs::metadata(directory)?);
-        Ok(Box::new(OsLock { file, directory: directory.to_owned(), directory_id }))
+        Ok(Box::new(OsLock { file, directory: std::path::absolute(directory)?, directory_id }))
     }
 }

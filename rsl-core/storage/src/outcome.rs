@@ -244,6 +244,17 @@ pub enum RestoreReason {
         /// The directory that needs an intact checkpoint.
         directory: PathBuf,
     },
+    /// The application refuses a checkpoint whose checksums hold, and the other files do not lead to its state [HARD-374].
+    #[error(
+        "the application could not load it{why}. The file shows no damage, nothing in this directory can take its place, and nothing \
+         was changed: start a build of the service that can load it (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"
+    )]
+    Refused {
+        /// The error of the application after a colon, or nothing.
+        why: String,
+        /// The checkpoint has taken the place of log entries, so it comes from another member.
+        is_copy: bool,
+    },
     /// A log is damaged [STOR-29].
     #[error("{0}")]
     Damaged(String),
@@ -308,6 +319,7 @@ impl RestoreReason {
             | RestoreReason::DecisionWithoutVote(_) => Some("HARD-375"),
             RestoreReason::Irreplaceable { .. } => Some("HARD-69"),
             RestoreReason::LoadRefused => Some("HARD-573"),
+            RestoreReason::Refused { .. } => Some("HARD-374"),
             RestoreReason::Io(_)
             | RestoreReason::MissingLog(_)
             | RestoreReason::Damaged(_)

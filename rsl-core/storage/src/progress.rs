@@ -18,7 +18,6 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn keep_progress(&self, progress: &Progress) -> io::Result<()> {
-        self.reclaim()?;
         write_progress(&*self.disk, self.path(), progress).map(drop)
     }
 
@@ -88,19 +87,36 @@ pub(super) fn write_progress(
         opened => opened?,
     };
     let bytes = progress.encode();
-    file.write_at(0, &[&bytes, checksum_in(&bytes)].concat()).map(|()| file)
+    file.write_at(0, &[&bytes, checksum_in(&bytes), checksum_in(&bytes)].concat()).map(|()| file)
 }
 
 fn checksum_in(file: &[u8]) -> &[u8] {
     &file[Progress::SIZE - 8..Progress::SIZE]
 }
 
-/// Whether an earlier release has written the file last. This one repeats the checksum at the end, and they leave that as it is.
-pub(super) fn is_by_earlier_release(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
-    match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
+/// Which release has written the progress file last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastWriter {
+    /// One that keeps no generations [V7-46].
+    Early,
+    /// One that notes its highest ballot in the identity file [V7-48].
+    This,
+    /// One between these two, or the file does not tell.
+    Unknown,
+}
+
+/// Each of those two changes has added a copy of the checksum to the file, and the releases before it leave that copy as it is.
+pub(super) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
+    let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
-            Ok(false)
+            Vec::new()
         }
-        read => read.map(|file| file.get(Progress::SIZE..).is_some_and(|end| end != checksum_in(&file))),
-    }
+        read => read?,
+    };
+    let copies = file.get(Progress::SIZE..).unwrap_or_default().chunks_exact(8);
+    Ok(match copies.map(|copy| copy == checksum_in(&file)).collect::<Vec<_>>()[..] {
+        [false, ..] => LastWriter::Early,
+        [true, true] => LastWriter::This,
+        _ => LastWriter::Unknown,
+    })
 }

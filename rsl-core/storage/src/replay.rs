@@ -102,6 +102,8 @@ pub(super) struct Replay<'a> {
     pub(super) saved: Vec<CheckpointInfo>,
     /// The unusable checkpoints, newest first, each with the promise in its header if that is plausible.
     unusable: Vec<(Decree, Ballot)>,
+    /// Those of them that are intact, each with what the application has said. No file is changed for them.
+    refused: Vec<(Decree, String)>,
     /// The newest unusable checkpoint, and the reason.
     damaged: Option<(Decree, String)>,
     /// The replay begins at a decree that the caller names, and tries no checkpoint.
@@ -162,6 +164,7 @@ impl<'a> Replay<'a> {
             promise_only_in_old_logs: false,
             saved: Vec::new(),
             unusable: Vec::new(),
+            refused: Vec::new(),
             damaged: None,
             ignores_checkpoints: false,
             help: Help::None,
@@ -211,7 +214,7 @@ impl<'a> Replay<'a> {
             // The log that leads to the checkpoint is set aside. After a crash, the next start must not take that for a loss.
             self.mark(directory, self.executed)?;
         }
-        self.leave_log_of_unusable_checkpoint();
+        self.leave_log_of_unusable_checkpoint()?;
         self.require_members()?;
         let position = self.accepted.position();
         let is_linked = self.accepted.is_linked();
@@ -250,6 +253,9 @@ impl<'a> Replay<'a> {
     /// Saves the checkpoint that a replayed request asked for, at the decree of the request [XFER-46]. The start
     /// continues if this fails [HARD-362].
     fn save(&mut self, directory: &Directory, next_vote: &Vote, target: &mut dyn RestoreTarget) {
+        if self.refused.iter().any(|(decree, _)| *decree >= self.executed) {
+            return self.save_for_nothing(target);
+        }
         let new = NewCheckpoint {
             member: self.settings.member,
             version: self.settings.version,
@@ -267,6 +273,15 @@ impl<'a> Replay<'a> {
             }
             Ok(None) => self.saving_refused = true,
             Err(error) => self.notes.push(Note::SaveFailed(error.to_string())),
+        }
+    }
+
+    /// The application gets the calls of legacy. But what it saves must not replace or push out a checkpoint that it has refused.
+    fn save_for_nothing(&mut self, target: &mut dyn RestoreTarget) {
+        let (decree, size) = (self.executed, self.listing.size(FileName::Checkpoint(self.executed)));
+        match target.save(&mut std::io::sink()) {
+            SaveAnswer::Saved if size > 0 => target.saved(&CheckpointInfo { decree, size }),
+            answer => self.saving_refused |= answer == SaveAnswer::Refused,
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checkpoint_reader::CheckpointReader;
@@ -15,7 +14,7 @@ use super::preallocation::Preallocation;
 use super::replay::{Help, Loaded, Replay, ScannedLog};
 use super::retention::Retention;
 use crate::engine::{CheckpointInfo, Recovered};
-use crate::format::{FileName, PROGRESS_FILE, PROMISE_FILE, Progress, Promise, Record, read_exact_at};
+use crate::format::{FileName, PROGRESS_FILE, PROMISE_FILE, Progress, Promise, Record};
 use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion, RareBranch};
 use crate::wire::{Header, Prepare, PrimaryCookie, Vote};
 
@@ -60,6 +59,11 @@ pub trait RestoreTarget {
     /// ends without another attempt.
     fn has_failed(&self) -> bool {
         false
+    }
+
+    /// Why the last `load` has returned false, if the application has said that.
+    fn refusal(&self) -> Option<String> {
+        None
     }
 
     /// Reports the configuration of the state that the replay begins with: before the first `load`, and after the last one. It
@@ -295,9 +299,9 @@ fn open_log(
     if newest.end.size == 0
         && let Some(before) = logs.iter_mut().rev().find(|log| log.end.size > 0)
     {
-        cut_tail(directory, before)?;
+        cut_tail(directory, before, false)?;
     }
-    cut_tail(directory, &mut newest)?;
+    cut_tail(directory, &mut newest, replay.records_after_torn)?;
     let mut indexed: Vec<_> = logs.into_iter().map(|log| log.indexed).collect();
     indexed.push(newest.indexed.clone());
     Ok(writer(directory, settings, indexed, &newest.indexed))
@@ -356,7 +360,7 @@ fn open_ahead(
     }
     let mut log = match existing {
         Some(mut log) => {
-            cut_tail(directory, &mut log)?;
+            cut_tail(directory, &mut log, replay.records_after_torn)?;
             writer(directory, settings, vec![log.indexed.clone()], &log.indexed)
         }
         None => create(directory, settings, name)?,
@@ -381,11 +385,14 @@ fn open_ahead(
 }
 
 /// Truncates the log durably after the last accepted record, before anything is appended [HARD-32] [HARD-367].
-fn cut_tail(directory: &Directory, log: &mut ScannedLog) -> Result<(), RestoreError> {
+fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> Result<(), RestoreError> {
     let path = directory.file(FileName::Log(log.indexed.name));
-    if log.is_damaged {
-        replace_damaged(directory, &path, log.end.offset).map_err(|error| RestoreError::new(&path, error))?;
-    }
+    let kept = if log.is_damaged {
+        directory.replace_damaged(&path, log.end.offset)
+    } else {
+        directory.keep_tail(&path, &log.end, has_records)
+    };
+    kept.map_err(|error| RestoreError::new(&path, error))?;
     let cut = || -> io::Result<Arc<dyn DiskFile>> {
         let file = directory.disk().open(&path, OpenMode::Write)?;
         if file.size()? > log.end.offset {
@@ -396,36 +403,6 @@ fn cut_tail(directory: &Directory, log: &mut ScannedLog) -> Result<(), RestoreEr
     };
     log.indexed.file = LogFile::Open(cut().map_err(|error| RestoreError::new(&path, error))?);
     Ok(())
-}
-
-/// Sets a damaged log aside, and puts the part before the damage in its place. After a crash between the two renames the log is
-/// missing. That is safe, because the directory says that the replica has to learn from all others.
-fn replace_damaged(directory: &Directory, path: &Path, length: u64) -> io::Result<()> {
-    let disk = directory.disk();
-    let new = with_suffix(path, ".repaired");
-    match disk.remove(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let (from, to) = (disk.open(path, OpenMode::Read)?, disk.open(&new, OpenMode::Create)?);
-    let mut piece = vec![0; MOST_UNSYNCED];
-    let mut offset = 0;
-    while offset < length {
-        let count = piece.len().min(usize::try_from(length - offset).unwrap_or(usize::MAX));
-        read_exact_at(&*from, offset, &mut piece[..count])?;
-        to.write_at(offset, &piece[..count])?;
-        offset += count as u64;
-    }
-    to.sync()?;
-    disk.rename(path, &with_suffix(path, ".unreachable"))?;
-    disk.rename(&new, path)?;
-    disk.sync_dir(directory.path())
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
 }
 
 /// Sets logs aside that must not be continued: those after a gap [HARD-374] or damage, and those that only repeat others.
@@ -451,8 +428,8 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
     // The newest first: an interruption must not leave logs without those before them.
     for log in logs.into_iter().rev() {
         let path = directory.file(FileName::Log(*log));
-        let aside = with_suffix(&path, ".unreachable");
-        directory.disk().rename(&path, &aside).map_err(|error| RestoreError::new(path, error))?;
+        super::aside::set_aside(&**directory.disk(), &path)
+            .map_err(|error| RestoreError::new(path, error))?;
     }
     directory.disk().sync_dir(directory.path()).map_err(failed)
 }

@@ -1,38 +1,34 @@
 //! What has happened to a directory since this library has last started there, and which of our own files that outdates [V7-48].
 //!
-//! Every program deletes the files in `Temp` at its start, and leaves directories there alone [STOR-3]. This library keeps one of each.
-//! The directory without the file shows that another program has started; a `Temp` that was emptied or not copied shows nothing.
+//! Until a set uses pipelining, a replica notes each higher ballot in its identity file before it logs that. So a log with a still
+//! higher ballot proves that another program has written it.
 
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
 use super::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
 use super::directory::{Directory, Listing, read_promise};
 use super::disk::{Disk, OpenMode};
 use super::identity::{IdentityAtStart, read_record};
-use super::progress::{is_by_earlier_release, vouch};
+use super::progress::{LastWriter, last_writer, vouch};
 use super::rewrite::is_made;
 use crate::format::{
-    DirectoryRecord, FileName, LEGACY_GUARD_FILE, PROGRESS_FILE, PROMISE_FILE, Past, Progress, Promise,
-    TEMP_DIRECTORY, VOUCH_FILE, copy_mark,
+    DirectoryRecord, FileName, LEGACY_GUARD_FILE, LogScanner, PROGRESS_FILE, PROMISE_FILE, Past, Progress,
+    Promise, Step, VOUCH_FILE, copy_mark,
 };
 use crate::types::{Ballot, Decree, SetClaim, SetProposal};
 
-/// The names of the file and the directory in `Temp`.
+/// The names of a file and a directory that earlier releases keep in `Temp`.
 pub const SIGN_FILE: &str = "rsl.ours";
 /// See [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
-
-/// This library writes to the log for at most a quarter of a second, plus the time of a write, after it has written the progress file.
-const LAG: Duration = Duration::from_millis(500);
 
 /// Why some of this library's files in a directory are out of date. The text form says what a start does about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
-    /// An earlier release has run, which keeps everything up but the generations of the directories; or a program that has written nothing.
+    /// An earlier release has run, which keeps everything up but the generations of the directories.
     EarlierRelease,
     /// A legacy program has run. Its operator may have replaced the history, and the members may have agreed on another identity.
     Legacy,
@@ -44,7 +40,7 @@ impl fmt::Display for Takeover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Takeover::EarlierRelease => f.write_str(
-                "an earlier release has run in this directory, or the files in Temp were deleted: the start forgets what it knew of the other members' directories",
+                "an earlier release has run in this directory: the start forgets what it knew of the other members' directories",
             ),
             Takeover::Legacy => f.write_str(
                 "a legacy program has run in this directory: the start takes its logs and checkpoints as they are, and learns the \
@@ -68,12 +64,15 @@ impl Takeover {
     pub fn find(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<Takeover>> {
         let listing = Listing::read(disk, dir)?;
         let mut found = Vec::new();
-        if signs(disk, dir)? == (false, true) {
+        match last_writer(disk, dir)? {
+            LastWriter::Early => found.push(Takeover::EarlierRelease),
             // No legacy program starts beside the guard.
-            let is_ours = listing.has(LEGACY_GUARD_FILE)
-                || !has_outrun_progress(&listing)
-                || is_by_earlier_release(disk, dir)?;
-            found.push(if is_ours { Takeover::EarlierRelease } else { Takeover::Legacy });
+            LastWriter::This
+                if !listing.has(LEGACY_GUARD_FILE) && has_foreign_ballot(disk, dir, &listing) =>
+            {
+                found.push(Takeover::Legacy)
+            }
+            LastWriter::This | LastWriter::Unknown => {}
         }
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
@@ -98,7 +97,10 @@ impl Takeover {
     fn correct(self, record: &mut DirectoryRecord) {
         record.members.clear();
         if self.voids_progress() {
+            // The ballot keeps the proof until the progress file is gone too.
+            let highest_ballot = record.past.highest_ballot;
             record.past = Past::default();
+            record.past.highest_ballot = highest_ballot;
         }
         if let Takeover::MadeCheckpoint(made) = self {
             // `is_made` has seen this ballot number in its header.
@@ -112,26 +114,31 @@ impl Takeover {
     }
 }
 
-/// Whether a log or checkpoint was written well after the progress file. This library keeps that up with the log, so a file that is
-/// missing in `Temp` is not the only evidence.
-fn has_outrun_progress(listing: &Listing) -> bool {
-    let progress = listing.entries.iter().find(|entry| entry.name == PROGRESS_FILE);
-    let history = listing.entries.iter().filter(|entry| FileName::parse(&entry.name).is_some());
-    progress
-        .zip(history.map(|entry| entry.modified).max())
-        .is_some_and(|(progress, written)| written > progress.modified + LAG)
-}
-
-/// Whether `Temp` has the file, and the directory.
-fn signs(disk: &dyn Disk, dir: &Path) -> io::Result<(bool, bool)> {
-    let entries = match disk.list(&dir.join(TEMP_DIRECTORY)) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            Vec::new()
+/// Whether the newest log has a higher ballot than this library can have written there. What cannot be read proves nothing.
+fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
+    let open = |name: FileName| disk.open(&dir.join(name.to_string()), OpenMode::Read).ok();
+    let find = || {
+        let record = read_record(disk, dir).ok()??;
+        let mut own = record.past.highest_ballot?.max(read_promise(disk, dir).ok()?.promised.id);
+        if let Some(newest) = listing.checkpoints.last() {
+            // A start from a copied checkpoint logs the ballots of that before anything else.
+            let file = open(FileName::Checkpoint(*newest))?;
+            let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
+            if header.member != record.identity.member {
+                own = own.max(header.promised.id).max(header.next_vote.ballot().id);
+            }
         }
-        listed => listed?,
+        let mut logs = listing.logs.iter().map(|log| FileName::Log(*log));
+        let file = open(logs.rfind(|log| listing.size(*log) > 0)?)?;
+        let mut scanner = LogScanner::new(&*file).ok()?;
+        while let Step::Record { record, .. } = scanner.step().ok()? {
+            if record.position().ballot.id > own {
+                return Some(());
+            }
+        }
+        None
     };
-    let has = |name| entries.iter().any(|entry| entry.name == name);
-    Ok((has(SIGN_FILE), has(SIGN_DIRECTORY)))
+    find().is_some()
 }
 
 /// The newest checkpoint, if a tool has made it. A replica marks it as a copy when it first has it, so it counts once.
@@ -172,8 +179,6 @@ impl Directory {
         if let Some(made) = unmarked_made_checkpoint(disk, dir, &Listing::read(disk, dir)?)? {
             self.replace(&copy_mark(made), &[])?;
         }
-        // A full disk may refuse the first signs. Without the directory, they only show nothing.
-        self.sign().or_else(|error| if signs(disk, dir)? == (false, true) { Err(error) } else { Ok(()) })?;
         Ok(found)
     }
 
@@ -187,32 +192,5 @@ impl Directory {
         let promised = read_promise(&*self.disk, self.path()).unwrap_or_default().promised;
         let lost = Promise { promised, relearn: Some(Promise::all_lost(0)) };
         self.guarded(|| self.replace(PROMISE_FILE, &lost.encode()))
-    }
-
-    fn sign(&self) -> io::Result<()> {
-        let (disk, temp) = (&*self.disk, self.path().join(TEMP_DIRECTORY));
-        let (has_file, has_directory) = signs(disk, self.path())?;
-        if !has_file {
-            disk.open(&temp.join(SIGN_FILE), OpenMode::Create)?;
-        }
-        if !has_file || !has_directory {
-            disk.sync_dir(&temp)?;
-            disk.create_dir(&temp.join(SIGN_DIRECTORY))?;
-            disk.sync_dir(&temp)?;
-        }
-        Ok(())
-    }
-
-    /// Empties `Temp` as the legacy library does, for its model.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    #[doc(hidden)]
-    pub fn start_as_legacy(&self) -> io::Result<()> {
-        let temp = self.path().join(TEMP_DIRECTORY);
-        match self.disk.remove(&temp.join(SIGN_FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| self.disk.sync_dir(&temp)),
-        }
     }
 }

@@ -17,6 +17,7 @@ use rsl_core::engine::{
     FetchKind, FetchOutcome, Origin, PeerLink, Probe, Question, Request, RequestToken, Role, Write,
 };
 use rsl_core::format::Record;
+use rsl_core::node::files::look;
 use rsl_core::node::{
     Action, Admission, Appended, Batch, CallbackLock, Cookie, Due, Environment, Executor, Grouping,
     NodeEvent, NodeState, Observation, ReplicaNode,
@@ -390,7 +391,7 @@ impl Replica {
 
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Mark(mark) => mark.write(&self.store.files).unwrap(),
+            Action::Look => self.mailbox.push(NodeEvent::Looked(Some(look(&self.store.files, &self.state)))),
             Action::StoreIdentity => {
                 self.mailbox.push(NodeEvent::IdentityStored(self.store.files.write_identity()))
             }

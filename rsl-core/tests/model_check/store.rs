@@ -51,6 +51,7 @@ pub(crate) fn open(
         repair_damage: false,
         zeroes_ahead: 0,
         has_identity: true,
+        is_restart: false,
         restore: None,
         files: FileSettings {
             retention: Retention::default(),

@@ -215,7 +215,11 @@ impl Tls {
     ///
     /// # Errors
     /// When TLS is on and no certificate there fits. Nothing changes then.
-    pub fn set_source(&self, source: CertificateSource) -> Result<(), TlsError> {
+    pub fn set_source(&self, mut source: CertificateSource) -> Result<(), TlsError> {
+        // The files are read again later, when the process may have another working directory.
+        if let CertificateSource::Directory(path) | CertificateSource::File(path) = &mut source {
+            *path = std::path::absolute(&*path).unwrap_or_else(|_| path.clone());
+        }
         let mut settings = self.0.settings.lock();
         if settings.active.is_some() {
             let active = Active::new(&settings.rules, source.clone(), UnixTime::now())?;

@@ -8,6 +8,9 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
+/// The execution stays behind a transfer of votes by so many bytes at most.
+const READ_AHEAD: u64 = 4 << 20;
+
 #[derive(Debug)]
 enum Job {
     /// Execute the next decree. It has waited since `since`.
@@ -111,6 +114,9 @@ pub struct ExecutionOrder {
     asked: Option<Decree>,
     /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
     hold: bool,
+    /// Decrees are arriving from another member, and a later one may skip a command in an earlier one. So the execution stays
+    /// somewhat behind [V7-52].
+    reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
     gap: bool,
     /// Whether this replica is primary after all queued jobs.
@@ -193,6 +199,11 @@ impl ExecutionOrder {
         self.notify(Notification::Status(false));
     }
 
+    /// Says whether votes are being fetched. The execution has to be woken afterwards.
+    pub(crate) const fn set_reading_ahead(&mut self, yes: bool) {
+        self.reads_ahead = yes;
+    }
+
     /// Aborts forwarded requests. Returns the number of the last notification, if there are any.
     pub fn give_back(&mut self, writes: Vec<(Write, Fate)>) -> Option<u64> {
         let before = self.queued;
@@ -222,6 +233,7 @@ impl ExecutionOrder {
             || !is_plain
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
+            || state.service.breadcrumb.is_watching()
             // Without a snapshot, execution waits for the whole copy.
             || state.stored.sending.is_locked()
         {
@@ -255,6 +267,8 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
+            // What was not read to its end is left to the next start.
+            self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
         self.gap |= state.failure().is_some();
@@ -280,7 +294,10 @@ impl ExecutionOrder {
             return Due::Notifications;
         }
         // Only decrees wait for the engine. Its word on a checkpoint may need a question that follows a notification.
-        let waits = self.hold || self.asked.is_some();
+        let is_near = self.reads_ahead
+            && self.bytes < self.limit.min(READ_AHEAD)
+            && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
+        let waits = self.hold || self.asked.is_some() || is_near;
         // A restart refuses a state on disk that is ahead of the log.
         let is_early = state.stored.is_on()
             && matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if !state.progress.is_logged(vote.decree()));
@@ -369,7 +386,6 @@ impl ExecutionOrder {
     /// The notifications that are left when the execution thread has ended, and the aborts of all that has not reached the
     /// engine [PROTO-168].
     pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
-        state.service.breadcrumb.lock().close();
         self.reach_all();
         let mut left = std::mem::take(&mut self.due);
         left.extend(aborts(std::mem::take(&mut self.late), Refused::ShuttingDown));

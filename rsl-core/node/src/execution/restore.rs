@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{Executor, Notification};
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
-use crate::shared::{Breadcrumb, History};
+use crate::shared::History;
 use crate::start::StartTarget;
 use crate::storage::{
     CheckpointReader, Directory, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition, read_record,
@@ -68,7 +68,7 @@ impl<'a> Restoring<'a> {
     /// Whether the application has to wait for a repair. Its state would begin after `reached` [V7-50] [V7-52].
     fn is_under_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
-        state.service.breadcrumb.lock().pass(reached);
+        state.service.breadcrumb.pass(reached);
         let pending = &mut state.service.repairs.lock().pending;
         if let Some(Repair::Skip { position, .. }) = *pending
             && reached >= position.decree
@@ -78,10 +78,11 @@ impl<'a> Restoring<'a> {
             );
             *pending = None;
         }
-        if pending.is_some() {
+        let waits = pending.is_some() || state.service.refusal.get().is_some();
+        if waits {
             state.stored.skip_through(Decree(u64::MAX));
         }
-        pending.is_some()
+        waits
     }
 }
 
@@ -94,10 +95,12 @@ impl RestoreTarget for Restoring<'_> {
         state.progress.set_executed(decree);
         *state.history.lock() = History::resume(decree, &self.hashes);
         let path = self.directory.join(FileName::Checkpoint(decree).to_string());
+        *state.service.load_error.lock() = None;
         match self.needs(checkpoint.as_deref_mut()) {
             Ok(needs) => host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path))),
             Err(error) => {
                 tracing::error!(path = %path.display(), %error, "the checkpoint cannot be used");
+                *state.service.load_error.lock() = Some(error.to_string());
                 false
             }
         }
@@ -105,6 +108,10 @@ impl RestoreTarget for Restoring<'_> {
 
     fn has_failed(&self) -> bool {
         self.executor.state.failure().is_some()
+    }
+
+    fn refusal(&self) -> Option<String> {
+        self.executor.state.service.load_error.lock().clone()
     }
 
     fn configured(&mut self, configuration: &Configuration) {
@@ -117,6 +124,7 @@ impl RestoreTarget for Restoring<'_> {
         if state.failure().is_some() {
             return false;
         }
+        state.service.note_skips(vote);
         let _lock = state.callbacks.exclusive();
         let save_state = self.executor.execute_requests(vote, Vec::new());
         if state.failure().is_none() {
@@ -158,11 +166,16 @@ impl StartTarget for Restoring<'_> {
         self.hashes = record.map(|record| record.past.history).unwrap_or_default();
         let service = &self.executor.state.service;
         *service.repairs.lock() = repairs;
-        *service.breadcrumb.lock() = Breadcrumb::open(directory.disk(), directory.path());
+        service.breadcrumb.open(directory.disk(), directory.path());
     }
 
     fn resume(&self) -> Option<Resume> {
         self.resume
+    }
+
+    fn does_without_state(&mut self, why: String) -> bool {
+        let state = self.executor.state;
+        state.offers_state() && state.service.refusal.set(why).is_ok()
     }
 
     fn failure(&self) -> Option<String> {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 pub use journal::{Releaser, open_journal, rotate_journal};
 pub(crate) use pacing::Yielding;
 pub use pacing::{Pacer, StoppedTimer, Timer};
+pub use presence::{Sight, look};
 pub use room::reserve_for;
 pub use scrub::Schedule;
 pub use state_stream::{receive_state, send_state};
@@ -52,6 +53,9 @@ pub struct Files {
     checkpoint: AtomicU64,
     /// For the metrics.
     checkpoints: Mutex<Checkpoints>,
+    /// The caller names the members, so a restart needs no checkpoint for them.
+    pub(crate) has_members: bool,
+    chain: Mutex<presence::Chain>,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     /// What the identity file has to hold. The second lock is held while it is written, so that no older contents overtake newer ones.
@@ -150,6 +154,8 @@ impl Files {
             log_time: Arc::default(),
             checkpoint,
             checkpoints,
+            has_members: false,
+            chain: Mutex::default(),
             scrubbing: Mutex::default(),
             identity: Default::default(),
         }
@@ -240,9 +246,6 @@ impl Files {
     /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
     /// logs in it are still needed.
     pub fn clean_up(&self) {
-        if self.directory.reclaim().is_err() {
-            return;
-        }
         let (needed, mut pacer) = (self.index.oldest(), self.pacer());
         for failure in self.directory.retain_slowly(self.settings.retention, needed, &mut || pacer.pause()) {
             // Two clean-ups may run at once.

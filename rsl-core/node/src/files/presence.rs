@@ -1,29 +1,78 @@
-//! Whether the files that a restart needs still have their names. A replica can write to an open file that was deleted [HARD-399].
+//! A look at the directory of a running replica. It can write to an open file that was deleted, and would not notice [HARD-399].
 
-use rsl_core_protocol::format::FileName;
+use std::io;
+
+use rsl_core_protocol::format::{FileName, IDENTITY_FILE};
 use rsl_core_protocol::types::Decree;
-use rsl_core_storage::Listing;
+use rsl_core_storage::tools::read_chosen;
+use rsl_core_storage::{Listing, Whereabouts};
 
 use super::Files;
+use crate::shared::NodeState;
+
+/// What a look has found.
+#[derive(Debug)]
+pub struct Sight {
+    pub(crate) place: io::Result<Whereabouts>,
+    /// The files without which a restart would fail, while this was the current checkpoint.
+    pub(crate) lost: Vec<FileName>,
+    pub(crate) checkpoint: Option<Decree>,
+    pub(crate) lacks_identity: bool,
+    pub(crate) is_vouched: bool,
+}
+
+/// These logs lead from the checkpoint `from`, or from the beginning, to the decree `to`. So they need not be read again.
+#[derive(Debug, Default)]
+pub(super) struct Chain {
+    from: Option<Decree>,
+    to: Decree,
+    logs: Vec<Decree>,
+}
+
+/// Looks at the directory, and notes there how far the application has come. It waits for the disk, so the loop must not call it.
+pub fn look(files: &Files, state: &NodeState) -> Box<Sight> {
+    state.service.breadcrumb.write_progress(&state.progress);
+    let (directory, checkpoint) = (files.directory(), files.current_checkpoint());
+    Box::new(Sight {
+        place: directory.place(),
+        lost: files.lost(checkpoint),
+        checkpoint,
+        lacks_identity: directory.has_lost(IDENTITY_FILE, 0),
+        is_vouched: directory.is_vouched(),
+    })
+}
 
 impl Files {
-    /// The current checkpoint and the logs after it, as far as they were deleted or cut. The newest comes last.
-    pub(crate) fn lost(&self) -> Vec<FileName> {
-        let (checkpoint, logs) = (self.current_checkpoint(), self.index().files());
-        let next = checkpoint.map_or(Decree::ZERO, Decree::next);
+    /// The checkpoint and the logs after it, as far as they were deleted or cut and nothing replaces them. The newest comes last.
+    fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
+        let (logs, next) = (self.index().files(), checkpoint.map_or(Decree::ZERO, Decree::next));
         let needed = &logs[logs.iter().rposition(|log| log.name <= next).unwrap_or(0)..];
         let files = checkpoint.map(|decree| (FileName::Checkpoint(decree), 1)).into_iter();
         let files = files.chain(needed.iter().map(|log| (FileName::Log(log.name), log.len)));
         let is_lost =
             |(name, length): &(FileName, u64)| self.directory().has_lost(&name.to_string(), *length);
         let lost: Vec<FileName> = files.filter(is_lost).map(|(name, _)| name).collect();
+        let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
+        let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         // A clean-up may have deleted them for a checkpoint that is about to become the current one.
-        if lost.is_empty() || self.is_replaced(checkpoint) { Vec::new() } else { lost }
+        let is_replaced = listing.checkpoints.last() > Some(&own);
+        if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
     }
 
-    fn is_replaced(&self, checkpoint: Option<Decree>) -> bool {
-        let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
-        checkpoint
-            .is_some_and(|own| !listing.checkpoints.contains(&own) && listing.checkpoints.last() > Some(&own))
+    /// Whether a restart would reach this decree from an older checkpoint, or from the beginning.
+    fn leads_to(&self, decree: Decree, listing: &Listing) -> bool {
+        let (from, mut chain) =
+            (listing.checkpoints.iter().copied().rfind(|older| *older < decree), self.chain.lock());
+        if chain.from != from || !chain.logs.iter().all(|log| listing.logs.contains(log)) {
+            *chain = Chain { from, to: from.unwrap_or_default(), logs: Vec::new() };
+        }
+        let has_start = from.is_some() || (self.has_members && listing.logs.first() == Some(&Decree::ZERO));
+        if has_start && chain.to < decree {
+            let (disk, path) = (self.directory().disk(), self.directory().path());
+            chain.to = read_chosen(disk, path, chain.to, decree, &mut |_| {}).last;
+            let first = listing.logs.iter().rposition(|log| *log <= from.unwrap_or_default().next());
+            chain.logs = listing.logs[first.filter(|_| from.is_some()).unwrap_or(0)..].to_vec();
+        }
+        has_start && chain.to >= decree
     }
 }

@@ -18,8 +18,8 @@ impl Files {
         let wanted = self.settings.reserve + bytes;
         let is_short = self.directory().free_space().is_ok_and(|free| free < wanted);
         !is_short || {
-            let has_room = self.directory().reclaim().is_ok()
-                && self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest());
+            let has_room =
+                self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest());
             self.forget_deleted_logs();
             has_room
         }

@@ -4,9 +4,11 @@
 //! 2. The application gets its decrees, and then the questions that must follow them.
 //! 3. All records of the turn are written and synced once.
 //!
-//! The other messages wait in the outbox until that write has ended.
+//! The other messages wait in the outbox until that write has ended. All messages wait for the [marks](super::marks).
 
 use std::mem;
+
+use bytes::Bytes;
 
 use super::identity::IdentityState;
 use super::{Action, Observation, ReplicaNode};
@@ -35,6 +37,9 @@ impl<C: Consensus> ReplicaNode<C> {
         effects.drain(..).for_each(|effect| self.order_effect(now, effect, &mut rest, actions));
         self.output.effects = effects;
         actions.push(Action::Flush);
+        self.hold_execution(actions);
+        self.note_identity_mark();
+        rest.batch.marks = self.marks.take_due();
         rest.batch.progress = self.output.progress.take();
         if let Some(through) = rest.batch.through {
             self.appends.submitted(through, rest.first_vote, &self.state.progress);
@@ -53,6 +58,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if let Some(reason) = rest.stop {
             actions.push(Action::Stop(reason));
         }
+        self.marks.hold(actions);
     }
 
     fn order_effect(&mut self, now: Instant, effect: Effect, rest: &mut Rest, actions: &mut Vec<Action>) {
@@ -94,15 +100,20 @@ impl<C: Consensus> ReplicaNode<C> {
                 // Without its identity it would give the set a new one, and it has lost the record of its list too [V7-45].
                 let is_adrift =
                     |own: &IdentityState| own.is_adrift(&self.core) && !own.machine.is_set_nameless();
-                if now < self.abstains_until || self.identity.as_ref().is_some_and(is_adrift) {
-                    self.events.push(Event::Answered { question, answer: Answer::MayLead(None) });
+                let abstains = now < self.abstains_until || self.identity.as_ref().is_some_and(is_adrift);
+                if abstains || self.state.progress.lacks_state() {
+                    let cookie = self.agreed_skip().filter(|_| !abstains).map(|_| Bytes::new());
+                    self.events.push(Event::Answered { question, answer: Answer::MayLead(cookie) });
                 } else {
                     rest.later.push(Action::Ask(question, Question::CanBecomePrimary));
                 }
             }
             Effect::Ask { question, ask } => actions.push(Action::Ask(question, ask)),
-            Effect::Apply(apply) => {
-                if let Apply::Execute { vote, .. } = &apply {
+            Effect::Apply(mut apply) => {
+                if self.leads_without_state(&mut apply) {
+                    return;
+                } else if let Apply::Execute { vote, .. } = &apply {
+                    self.read_ahead(vote);
                     self.state.progress.set_passed(vote.decree());
                     self.state.history.lock().add(vote);
                     vote.reconfiguration()

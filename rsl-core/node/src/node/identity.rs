@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::generations::Generations;
-use super::{Action, Environment, Mark};
-use crate::engine::{Consensus, Destination, Founding, Role, SetIdentity, Step, View};
+use super::{Action, Environment, NodeSettings};
+use crate::engine::{Consensus, Destination, Founding, Origin, Role, SetIdentity, Step, View};
 use crate::files::Files;
 use crate::format::{DirectoryRecord, Subject};
 use crate::shared::{History, NodeState};
@@ -46,6 +46,10 @@ pub(super) struct IdentityState {
     /// The hashes that the source of a checkpoint has stated.
     pub(super) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
+    /// The file has to be written before the next message or record.
+    pub(super) is_urgent: bool,
+    /// The setting `found_with_pipelining`.
+    founds_with_pipelining: bool,
     /// When the file is written next for the progress of the others, and for anything else.
     progress_at: Instant,
     retry_at: Instant,
@@ -60,7 +64,7 @@ impl IdentityState {
         mut record: DirectoryRecord,
         (core, state): (&impl Consensus, &NodeState),
         Started { files, recovered, .. }: &Started<J>,
-        max_vote_len: u64,
+        settings: &NodeSettings,
         random: &mut dyn FnMut() -> u64,
         now: Instant,
     ) -> IdentityState {
@@ -72,7 +76,8 @@ impl IdentityState {
             Announcement::new(random(), file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
         announcement.features |= Announcement::RECEIPTS;
-        announcement.max_vote_len = u32::try_from(max_vote_len).ok().and_then(NonZeroU32::new);
+        announcement.max_vote_len =
+            u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
         files.set_identity(record.clone());
         IdentityState {
             machine: SetIdentity::new(file.member, announcement, random()),
@@ -85,6 +90,8 @@ impl IdentityState {
             saving: None,
             copying: Vec::new(),
             writing: None,
+            is_urgent: false,
+            founds_with_pipelining: settings.found_with_pipelining,
             progress_at: now + WRITE_INTERVAL,
             retry_at: now,
         }
@@ -119,8 +126,33 @@ impl IdentityState {
         self.machine.adopt(now, set);
         self.record.identity.claim = self.machine.announcement().claim;
         tracing::info!(%set, "this directory joins the replica set");
-        self.write_first(actions);
+        self.write_first();
         actions.push(self.announce(core));
+    }
+
+    /// Whether the directory may leave its set for the one that this message comes from, because a script has cleaned it [V7-55].
+    pub(super) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
+        self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
+    }
+
+    /// The directory forgets its set, and joins this one.
+    pub(super) fn leave_for(
+        &mut self,
+        now: Instant,
+        set: SetId,
+        core: &impl Consensus,
+        actions: &mut Vec<Action>,
+    ) {
+        tracing::warn!("this directory has no history of its former set, and forgets what it knew of that");
+        self.record = self.record.identity.into();
+        self.generations = Generations::new(&self.record, core);
+        self.machine.leave();
+        self.enter(core, &self.configuration.clone(), actions);
+        self.adopt(now, set, core, actions);
+    }
+
+    pub(super) const fn resumes_pipelining(&self) -> bool {
+        self.record.past.resumes_pipelining
     }
 
     /// Whether a directory in doubt may found a set, by its own past and by what its members have stated [V7-54].
@@ -169,10 +201,9 @@ impl IdentityState {
         Header::new(core.version(), self.record.identity.member, Decree::ZERO, 0, Ballot::EMPTY)
     }
 
-    /// Has the file written before the next action.
-    fn write_first(&mut self, actions: &mut Vec<Action>) {
+    fn write_first(&mut self) {
         self.publish();
-        actions.push(Action::Mark(Mark::Identity));
+        self.is_urgent = true;
     }
 
     fn publish(&mut self) {
@@ -202,6 +233,15 @@ impl IdentityState {
         let has_voted = is_sound
             && number == self.configuration.number
             && past.note_vote(newest, &self.configuration, works);
+        let ballot =
+            (!core.is_pipelining()).then(|| core.promised().id.max(past.highest_ballot.unwrap_or(0)));
+        let now = (
+            ballot,
+            past.is_cleaned && !is_sound,
+            self.founds_with_pipelining && (past.resumes_pipelining || ballot.is_none()),
+        );
+        let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
+        (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
         let has_generation = self.generations.own() != self.record.generation;
 
         let now = (core.is_primary(), self.files.current_checkpoint());
@@ -209,8 +249,8 @@ impl IdentityState {
         let copy = checkpoint.filter(|decree| *decree > self.history.lock().last());
         copy.into_iter().for_each(|decree| *self.history.lock() = History::resume(decree, &self.copying));
         let is_stored = |decree| self.record.past.history.iter().any(|(at, _)| *at == decree);
-        if has_founded || has_generation || copy.is_some() {
-            self.write_first(actions);
+        if has_founded || has_other_past || has_generation || copy.is_some() {
+            self.write_first();
         } else if has_voted || checkpoint.is_some_and(|decree| !is_stored(decree)) {
             self.generations.note_unwritten();
         }
@@ -234,7 +274,7 @@ impl IdentityState {
         // That closes or opens the way back to legacy, before the first vote in this configuration.
         let has_non_voting = nodes.iter().any(|node| !node.is_voting());
         if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
-            self.write_first(actions);
+            self.write_first();
         }
         self.follow(core, true, actions);
     }
@@ -244,14 +284,10 @@ impl IdentityState {
         Some((self.record.differs_in, self.record.differs?))
     }
 
-    pub(super) fn note_difference(
-        &mut self,
-        difference: Option<(Subject, (Decree, Decree))>,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn note_difference(&mut self, difference: Option<(Subject, (Decree, Decree))>) {
         let (subject, decrees) = difference.unzip();
         (self.record.differs_in, self.record.differs) = (subject.unwrap_or(Subject::Requests), decrees);
-        self.write_first(actions);
+        self.write_first();
     }
 
     /// The next step of the agreement, or a write for the other members.

@@ -4,12 +4,12 @@ use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use super::Mark;
 use crate::batch::{Batch, Written};
 use crate::engine::{
     Apply, BootstrapResult, BootstrapToken, ConnectionId, Destination, Event, Fate, FetchId, FetchKind,
     Origin, PeerLink, Question, QuestionId, ReadToken, Report, Role, StopReason, Write,
 };
+use crate::files::Sight;
 use crate::storage::LogWriteError;
 use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::{Announcement, Message};
@@ -25,6 +25,8 @@ pub enum NodeEvent {
     Written(Result<Written, LogWriteError>),
     /// The result of [`Action::StoreIdentity`].
     IdentityStored(io::Result<()>),
+    /// The result of [`Action::Look`]. `None` if the driver could not do it.
+    Looked(Option<Box<Sight>>),
     /// The connection to this member has ended. The packets that waited for it are dropped.
     Reset(MemberId),
     /// The address of this member was resolved, with this packet port.
@@ -54,8 +56,8 @@ pub trait Environment {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each message")]
 pub enum Action {
-    /// Call [`Mark::write`] before the next action. If that fails, drop the later actions and end the node.
-    Mark(Mark),
+    /// Call [`look`](crate::files::look) beside the loop, and answer with [`NodeEvent::Looked`].
+    Look,
     /// Call [`Files::write_identity`](crate::files::Files::write_identity) beside the loop, and answer with [`NodeEvent::IdentityStored`].
     StoreIdentity,
     /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
@@ -101,6 +103,22 @@ pub enum Action {
     Observe(Observation),
     /// Call [`ReplicaNode::end`](super::ReplicaNode::end). No action follows.
     Stop(StopReason),
+}
+
+impl Action {
+    /// Whether others could learn by it what a mark is about to say, or it has to stay in order with such an action.
+    pub(super) const fn follows_marks(&self) -> bool {
+        !matches!(
+            self,
+            Action::Look
+                | Action::Apply(_)
+                | Action::GiveBack(_)
+                | Action::ReadIndex(..)
+                | Action::Write { .. }
+                | Action::Observe(Observation::Role(_))
+                | Action::Stop(_)
+        )
+    }
 }
 
 /// A fact on which nothing in the protocol depends.

@@ -1,16 +1,17 @@
-//! What the directory says about its right to vote: its mark, and an operator's word [HARD-395].
+//! What the directory says about itself in its small files [HARD-395].
+//!
+//! The loop waits for no file. A change goes to the writer of the log, before the records of its turn, and the messages wait for it.
 
-use std::time::Duration;
+use std::{io, mem};
 
 use super::Action;
-use crate::engine::{Consensus, Event, StopReason};
+use crate::engine::Consensus;
 use crate::files::Files;
 use crate::format::Repairs;
-use crate::storage::Directory;
-use crate::types::{Instant, Position};
+use crate::types::Position;
 
-/// How often a replica that may not vote looks whether an operator has vouched for it.
-const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
+/// While a disk hangs, so many actions wait at most. Further messages are dropped, as the network may do.
+const MAX_HELD: usize = 1024;
 
 /// A change of what the directory says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub enum Mark {
     ForgetVouch,
     /// The directory lacks its history up to this position, or lacks nothing.
     Returning(Option<Position>),
+    /// The directory has none of its history, and joins another set.
+    ForgetHistory,
     /// No vote has to be learned again.
     Relearned,
     /// The identity file has new contents, on which the next actions depend.
@@ -30,14 +33,13 @@ pub enum Mark {
 }
 
 impl Mark {
-    /// Makes it durable.
-    ///
-    /// # Errors
-    /// When the disk fails. The replica has to stop for this reason.
-    pub fn write(self, files: &Files) -> Result<(), StopReason> {
+    /// Makes it durable. The replica has to stop if that fails.
+    pub(crate) fn write(self, files: &Files) -> io::Result<()> {
         let directory = files.directory();
-        let written = match self {
-            Mark::ForgetVouch => directory.forget_vouch(),
+        match self {
+            Mark::ForgetVouch if directory.is_vouched() => directory.forget_vouch(),
+            Mark::ForgetVouch => Ok(()),
+            Mark::ForgetHistory => directory.forget_history(),
             Mark::Returning(mark) => directory.keep_return_mark(mark),
             Mark::Relearned => directory.finish_relearning(),
             Mark::Identity => files.write_identity(),
@@ -49,63 +51,79 @@ impl Mark {
                 }
                 Ok(())
             }
-        };
-        written.map_err(|error| StopReason::LogFailed(error.to_string()))
+        }
     }
 }
 
-/// What the directory contains.
-#[derive(Debug)]
+/// What the directory contains, and what is on its way there.
+#[derive(Debug, Default)]
 pub(super) struct Marks {
     return_mark: Option<Position>,
     pub(super) is_vouched: bool,
+    /// An operator's word has been used up since the last look at the files began, so that look may still have seen it.
+    pub(super) has_used_word: bool,
     has_relearned: bool,
-    /// When the node has last looked for an operator's word. `None` before the first turn.
-    looked_at: Option<Instant>,
+    /// The marks for the next batch, and the number of those that are not durable yet.
+    due: Vec<Mark>,
+    unwritten: usize,
+    held: Vec<Action>,
 }
 
 impl Marks {
-    pub(super) const fn new(return_mark: Option<Position>) -> Marks {
-        Marks { return_mark, is_vouched: false, has_relearned: false, looked_at: None }
+    pub(super) fn new(return_mark: Option<Position>) -> Marks {
+        Marks { return_mark, ..Marks::default() }
     }
 
-    /// The event for the engine, if an operator has vouched for the directory. The first turn always looks, so that a word for a
-    /// sound directory is removed.
-    pub(super) fn look_for_vouch(
-        &mut self,
-        now: Instant,
-        (core, is_adrift): (&impl Consensus, bool),
-        directory: &Directory,
-    ) -> Option<Event> {
-        let is_due = |at| (is_adrift || core.must_relearn()) && now.since(at) >= VOUCH_INTERVAL;
-        if self.is_vouched || !self.looked_at.is_none_or(is_due) {
-            return None;
+    pub(super) fn order(&mut self, mark: Mark) {
+        self.due.push(mark);
+        self.unwritten += 1;
+    }
+
+    pub(super) const fn are_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) const fn are_unwritten(&self) -> bool {
+        self.unwritten > 0
+    }
+
+    pub(super) fn take_due(&mut self) -> Vec<Mark> {
+        mem::take(&mut self.due)
+    }
+
+    pub(super) const fn written(&mut self, count: usize) {
+        self.unwritten -= count;
+    }
+
+    /// Keeps the actions back that have to wait for a mark, or puts them first when all marks are durable.
+    pub(super) fn hold(&mut self, actions: &mut Vec<Action>) {
+        if self.unwritten > 0 {
+            for action in actions.extract_if(.., |action| action.follows_marks()) {
+                let is_losable = matches!(action, Action::Send(..) | Action::Flush | Action::Observe(_));
+                let is_repeated = matches!((self.held.last(), &action), (Some(Action::Flush), Action::Flush));
+                if !is_repeated && (self.held.len() < MAX_HELD || !is_losable) {
+                    self.held.push(action);
+                }
+            }
+        } else if !self.held.is_empty() {
+            actions.splice(..0, self.held.drain(..).chain([Action::Flush]));
         }
-        self.looked_at = Some(now);
-        self.is_vouched = directory.is_vouched();
-        (self.is_vouched && core.must_relearn()).then(|| {
-            tracing::warn!(
-                "an operator has vouched for this directory: it votes although it may lack something"
-            );
-            Event::Vouched
-        })
     }
 
     /// Has the directory say what the engine knows. This must happen before the replica writes what it learns, and before it votes.
-    pub(super) fn update(&mut self, core: &impl Consensus, directory: &Directory, actions: &mut Vec<Action>) {
+    pub(super) fn update(&mut self, core: &impl Consensus) {
         let mark = core.return_mark();
         let has_ended = mark.is_none() && self.return_mark.is_some();
-        let is_used = self.is_vouched && !core.must_relearn();
-        if is_used || (has_ended && directory.is_vouched()) {
-            actions.push(Action::Mark(Mark::ForgetVouch));
-            self.is_vouched = false;
+        if has_ended || (self.is_vouched && !core.must_relearn()) {
+            self.order(Mark::ForgetVouch);
+            (self.is_vouched, self.has_used_word) = (false, true);
         }
         if mark != self.return_mark {
-            actions.push(Action::Mark(Mark::Returning(mark)));
+            self.order(Mark::Returning(mark));
             self.return_mark = mark;
         }
         if !self.has_relearned && !core.must_relearn() {
-            actions.push(Action::Mark(Mark::Relearned));
+            self.order(Mark::Relearned);
             self.has_relearned = true;
         }
     }

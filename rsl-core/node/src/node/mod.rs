@@ -54,7 +54,7 @@ use crate::engine::{
     Question, Restart, Role, SaveOutcome, StopReason,
 };
 use crate::files::{Files, Schedule};
-use crate::format::{Repair, Subject};
+use crate::format::{Promise, Repair, Subject};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberId};
@@ -171,15 +171,15 @@ impl<C: Consensus> ReplicaNode<C> {
         restart.lacks_state = state.progress.lacks_state();
         settings.engine.stores_state = state.stored.is_on();
         let core = open(settings.engine.clone(), restart, random(), now);
-        let (record, limit) = (started.identity.take(), settings.engine.max_vote_len);
+        let record = started.identity.take();
         let mut identity =
-            record.map(|record| IdentityState::new(record, (&core, state), started, limit, random, now));
+            record.map(|record| IdentityState::new(record, (&core, state), started, &settings, random, now));
         let takes_state = matches!(state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
         // Another state does not mend a wrong log.
         if let Some(identity) = identity.as_mut().filter(|_| takes_state)
             && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests)
         {
-            identity.note_difference(None, actions);
+            identity.note_difference(None);
         }
         let has_lost_identity =
             identity.as_ref().is_some_and(|own| own.is_adrift(&core) && !core.must_relearn());
@@ -192,13 +192,14 @@ impl<C: Consensus> ReplicaNode<C> {
         actions.extend(identity.as_mut().map(|identity| identity.announce(&core)));
         // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
         let refusal = started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)));
-        ReplicaNode {
+        let is_vouched = started.is_vouched && identity.is_some();
+        let mut node = ReplicaNode {
             state: Arc::clone(state),
             files: Arc::clone(&started.files),
             identity,
             pipelining: PipeliningSwitch::new(&settings),
             founding: Founding::default(),
-            marks: Marks::new(core.return_mark()),
+            marks: Marks::new(started.recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some())),
             appends: Appends::default(),
             batch_delay: BatchDelay::default(),
             inviters: Inviters::default(),
@@ -229,12 +230,33 @@ impl<C: Consensus> ReplicaNode<C> {
             is_persisting: false,
             core,
             settings,
+        };
+        is_vouched.then(|| node.take_vouch());
+        node.hold(actions);
+        node
+    }
+
+    /// The identity has changed in a way that the next messages and records depend on.
+    fn note_identity_mark(&mut self) {
+        if self.identity.as_mut().is_some_and(|identity| mem::take(&mut identity.is_urgent)) {
+            self.marks.order(Mark::Identity);
         }
+    }
+
+    fn hold(&mut self, actions: &mut Vec<Action>) {
+        self.note_identity_mark();
+        self.marks.hold(actions);
     }
 
     /// Takes an event. The engine sees it in the next turn.
     pub fn handle(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
+        self.take(now, event, actions);
+        self.hold(actions);
+    }
+
+    fn take(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
         match event {
+            NodeEvent::Looked(sight) => self.take_sight(now, sight, actions),
             NodeEvent::Packet(from, message, announcement) => {
                 self.receive(now, from, message, announcement.as_deref(), actions)
             }
@@ -293,6 +315,7 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             self.events.push(Event::MembersPersisted { members: request.configuration.members, written });
         }
+        self.marks.written(written.marks);
         self.summaries.held = written.held.unwrap_or(self.summaries.held);
         let Some(through) = written.through else { return };
         let Some(released) = self.appends.written(through, &self.state.progress) else { return };
@@ -314,7 +337,7 @@ impl<C: Consensus> ReplicaNode<C> {
             return None;
         }
         let events = match self.events[..] {
-            _ if self.wants_links => return Some(Instant(0)),
+            _ if self.wants_links || self.marks.are_due() => return Some(Instant(0)),
             [] => None,
             // The acknowledgement has left, so the engine can learn of the write together with the next vote.
             [Event::Appended { .. }] if self.core.role() == Role::Secondary && self.identity.is_some() => {
@@ -344,7 +367,7 @@ impl<C: Consensus> ReplicaNode<C> {
         environment.receive(&mut arrived);
         // The process may freeze at any moment, and a lease must not count from before its heartbeat has arrived.
         let now = environment.now();
-        arrived.drain(..).for_each(|event| self.handle(now, event, actions));
+        arrived.drain(..).for_each(|event| self.take(now, event, actions));
         self.arrived = arrived;
         let is_due = now >= self.absences.check_at();
         let restart = self.watch_service(now, is_due, environment, actions);
@@ -365,21 +388,21 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         self.publish(now, actions);
         self.identity.iter_mut().for_each(|identity| identity.follow(&self.core, is_due, actions));
-        self.marks.update(&self.core, self.files.directory(), actions);
+        self.marks.update(&self.core);
         actions
             .extend(self.identity.as_mut().and_then(|identity| identity.step(now, &self.core, environment)));
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
             actions.push(Action::Scrub);
         }
-        let stop = if is_due { self.check_files(now, actions) } else { None };
+        self.watch_files(now, is_due, actions);
         if is_due {
             self.refusals.told.clear();
-            self.check_differences(now, actions);
+            self.check_differences(now);
             self.check_absences(now);
             self.check_stranded(now);
         }
         self.watch_founding(now);
-        self.output.effects.extend(stop.or(restart).map(Effect::Stop));
+        self.output.effects.extend(restart.map(Effect::Stop));
         self.send_summaries(now, is_due, environment, actions);
         self.order_effects(now, actions);
         if self.state.offers_state() {
@@ -393,11 +416,6 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// Tells the engine what holds for the whole turn, before its other events.
     fn add_conditions(&mut self, now: Instant, environment: &impl Environment, actions: &mut Vec<Action>) {
-        let is_adrift = self.identity.as_ref().is_some_and(|identity| identity.is_adrift(&self.core));
-        if let Some(vouched) = self.marks.look_for_vouch(now, (&self.core, is_adrift), self.files.directory())
-        {
-            self.events.insert(0, vouched);
-        }
         let Some(identity) = &mut self.identity else { return };
         if self.marks.is_vouched {
             identity.vouch(now, &self.core, actions);
@@ -407,7 +425,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if self.core.must_relearn() {
             self.events.insert(0, Event::Founding(identity.founding(&self.core, actions)));
         }
-        if let Some(yes) = self.pipelining.may_begin(now, &self.core, &identity.machine, environment) {
+        if let Some(yes) = self.pipelining.may_begin(now, &self.core, identity, environment) {
             self.events.insert(0, Event::MayPipeline(yes));
         }
         let awaits_identity = identity.machine.is_awaited();
@@ -456,6 +474,8 @@ impl<C: Consensus> ReplicaNode<C> {
     fn publish(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let (progress, was_primary) = (&self.state.progress, self.state.progress.is_leading());
         let role = match self.core.role() {
+            // The application knows nothing of a term in which only a skip is committed [V7-52].
+            Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
             // It outbids a promise, which the application does not notice [V7-42].
             Role::Preparing if was_primary && self.core.is_primary() && self.identity.is_some() => {
                 Role::Primary

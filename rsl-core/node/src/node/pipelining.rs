@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use super::identity::IdentityState;
 use super::{Environment, NodeSettings};
-use crate::engine::{Consensus, Role, SetIdentity};
+use crate::engine::{Consensus, Role};
 use crate::types::{Decree, Instant};
 
 /// How long the first primary of a set waits to learn that a connected founder is not a legacy one.
@@ -35,11 +36,11 @@ impl PipeliningSwitch {
         &mut self,
         now: Instant,
         core: &impl Consensus,
-        identity: &SetIdentity,
+        identity: &IdentityState,
         environment: &impl Environment,
     ) -> Option<bool> {
         // Each configuration begins anew.
-        self.is_wanted |= self.is_wanted_by_founders && core.is_pipelining();
+        self.is_wanted |= identity.resumes_pipelining() && self.is_wanted_by_founders;
         if core.is_pipelining() || !(self.is_wanted || self.is_wanted_by_founders) {
             return None;
         }
@@ -51,7 +52,7 @@ impl PipeliningSwitch {
         let is_wanted = self.is_wanted || now < self.founds_until;
         Some(
             (is_new && !environment.has_legacy_peers())
-                || (is_wanted && identity.may_pipeline(&environment.links())),
+                || (is_wanted && identity.machine.may_pipeline(&environment.links())),
         )
     }
 }

@@ -17,7 +17,12 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// Whether records are on their way to the disk.
     pub fn is_writing(&self) -> bool {
-        self.appends.are_pending()
+        self.appends.are_pending() || self.marks.are_unwritten()
+    }
+
+    /// Whether answers may be waiting for a small file to be written.
+    pub const fn holds_messages(&self) -> bool {
+        self.marks.are_unwritten()
     }
 
     /// Whether a turn would read the sockets.

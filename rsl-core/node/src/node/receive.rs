@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use super::identity::view;
 use super::summaries::MAX_CHECKSUMS;
-use super::{Action, Observation, ReplicaNode};
+use super::{Action, Mark, Observation, ReplicaNode};
 use crate::engine::{Caller, ConnectionId, Consensus, Destination, Direction, Event, Origin};
+use crate::format::Repairs;
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement};
 
@@ -50,7 +51,20 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_adrift = identity.is_adrift(&self.core);
         let machine = &mut identity.machine;
         machine.set_adrift(is_adrift);
-        let passed = machine.check(now, view(&self.core), &from, &message, announcement);
+        let mut passed = machine.check(now, view(&self.core), &from, &message, announcement);
+        // A store would still have the state of the former set.
+        if passed == Err(Refusal::OtherSet)
+            && let Some(set) = machine.caller(&from, member).and_then(|caller| caller.settled)
+            && identity.may_leave_for(&from, &message)
+            && !self.state.stored.is_on()
+        {
+            self.marks.order(Mark::ForgetHistory);
+            self.events.push(Event::OtherSet);
+            identity.leave_for(now, set, &self.core, actions);
+            *self.state.service.repairs.lock() = Repairs::default();
+            passed = identity.machine.check(now, view(&self.core), &from, &message, announcement);
+        }
+        let machine = &mut identity.machine;
         machine.take_alerts().iter().for_each(|alert| tracing::error!("{alert}"));
         let (caller, is_there) =
             (machine.caller(&from, member).copied(), machine.is_at_its_address(&from, member, announcement));

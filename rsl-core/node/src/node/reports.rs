@@ -140,6 +140,17 @@ impl Reports {
         }
     }
 
+    pub(super) fn tell_moved(&mut self, now: Instant, path: &dyn std::fmt::Display) {
+        if self.said.allows(now, ("moved", MemberId::EMPTY)).is_some() {
+            tracing::error!(
+                alert = true,
+                %path,
+                see = "docs/RECOVERY.md#deleted-files-or-a-replaced-volume",
+                "the member directory was renamed or unmounted: the replica keeps using it, and its next start needs the new path"
+            );
+        }
+    }
+
     pub(super) fn tell_lost_files(&mut self, now: Instant, problem: &str) {
         if self.said.allows(now, ("lost files", MemberId::EMPTY)).is_some() {
             tracing::error!(alert = true, "this replica could not restart: {problem}");

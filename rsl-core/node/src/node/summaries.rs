@@ -94,7 +94,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         let history = self.state.history.lock();
         let decrees = (history.last(), self.summaries.held);
-        let wants_checkpoint = self.presence.has_lost().then(|| self.core.status().copy_at).flatten();
+        let wants_checkpoint = self.presence.is_repairing().then(|| self.core.status().copy_at).flatten();
         for link in environment.links() {
             if is_due && link.unsent == 0 && self.links.needs_probe(now, link.member) {
                 self.links.expect_answer(now, link.member);
@@ -134,7 +134,7 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Compares the checksums and digests, says what differs, and stops a replica that differs from a majority.
-    pub(super) fn check_differences(&mut self, now: Instant, actions: &mut Vec<Action>) {
+    pub(super) fn check_differences(&mut self, now: Instant) {
         let mut findings = self.compare_service(now);
         let Some(identity) = &mut self.identity else { return };
         let Summaries { differences, members, refuted, .. } = &mut self.summaries;
@@ -157,7 +157,7 @@ impl<C: Consensus> ReplicaNode<C> {
             }
         } else if let Some(cause) = findings.iter().find_map(cause) {
             RareBranch::StoppedForDifference.reached();
-            identity.note_difference(Some(cause), actions);
+            identity.note_difference(Some(cause));
             self.state.differs.store(true, Ordering::Relaxed);
             self.events.insert(0, Event::Differs);
         }

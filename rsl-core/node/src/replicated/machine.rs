@@ -175,12 +175,12 @@ impl<A: Application> Core<A> {
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
         let (decree, mut unfinished) = (vote.decree(), None);
-        let is_traced = service.breadcrumb.lock().begin(decree);
+        let is_traced = service.breadcrumb.begin(decree);
         // No command is to blame for a failure before the first one.
         let mut applying = |index: Option<u32>| {
             unfinished =
                 Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
-            unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.breadcrumb.lock().note(at));
+            unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.breadcrumb.note(at));
         };
         let apply = || {
             state.apply(vote, host, &self.clients, &mut applying, done)?;
@@ -188,7 +188,7 @@ impl<A: Application> Core<A> {
         };
         let failure = match catch_unwind(AssertUnwindSafe(apply)) {
             Ok(Ok(())) => {
-                service.breadcrumb.lock().finish(decree, host.now());
+                service.breadcrumb.finish(decree);
                 return Ok(());
             }
             Ok(Err(error)) => Ended::from(error),
@@ -201,7 +201,7 @@ impl<A: Application> Core<A> {
             );
             return Err(failure);
         };
-        service.breadcrumb.lock().fail(unfinished, &failure.why);
+        service.breadcrumb.fail(unfinished, &failure.why);
         let why = format!(
             "{failure}, in {unfinished} (if that ends every member, see docs/RECOVERY.md#a-poison-command)"
         );
@@ -255,6 +255,11 @@ impl<A: Application> Core<A> {
     /// # Errors
     /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
     pub fn load(&self, saved: Option<(&mut dyn Read, Decree)>, run: u64, host: &impl Host) -> io::Result<()> {
+        self.try_load(saved, run, host)
+            .inspect_err(|error| *host.service().load_error.lock() = Some(error.to_string()))
+    }
+
+    fn try_load(&self, saved: Option<(&mut dyn Read, Decree)>, run: u64, host: &impl Host) -> io::Result<()> {
         let (from, decree) = saved.unzip();
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
         let (service, version) = (host.service(), self.traits.version);

@@ -4,6 +4,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use rsl_core_protocol::types::{CommandPosition as Position, Decree};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::tools::Timekeeping;
 
@@ -17,6 +18,8 @@ const RESET_TIME: u8 = 6;
 /// An alarm with one of these in place of a command asks for a digest. An earlier release applies the same empty batch.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
+/// An alarm with this and a position orders a skip.
+const SKIP: &[u8] = b"RSLSKIP!";
 /// Added to the kind of a request with a time.
 const TIMED: u8 = 0x80;
 
@@ -87,6 +90,8 @@ pub enum Kind {
     Version(u32),
     /// Its time replaces that of the set, even if it is earlier.
     ResetTime,
+    /// The command at this earlier position is not applied. Members look for it in the log before they get there.
+    Skip(Position),
 }
 
 /// What the requests of a decree mean for the whole batch.
@@ -125,7 +130,7 @@ impl Kind {
             Kind::Numbered(id) => (NUMBERED, Some(id)),
             Kind::Checked(id) => (CHECKED, Some(id)),
             Kind::Checkpoint => (CHECKPOINT, None),
-            Kind::Alarm | Kind::Check { .. } => (ALARM, None),
+            Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) => (ALARM, None),
             Kind::Version(_) => (VERSION, None),
             Kind::ResetTime => (RESET_TIME, None),
         };
@@ -136,8 +141,21 @@ impl Kind {
         match self {
             Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),
             Kind::Version(version) => into.put_u64_le(version.into()),
+            Kind::Skip(at) => {
+                into.put_slice(&[SKIP, &at.decree.0.to_le_bytes(), &at.index.to_le_bytes()].concat())
+            }
             _ => {}
         }
+    }
+
+    /// The position that these bytes of a request order to skip, if they do. It is quick for all other requests.
+    #[inline]
+    pub(crate) fn skip_in(request: &[u8]) -> Option<Position> {
+        let (decree, index) = request.strip_prefix(&[ALARM])?.strip_prefix(SKIP)?.split_first_chunk()?;
+        Some(Position {
+            decree: Decree(u64::from_le_bytes(*decree)),
+            index: u32::from_le_bytes(index.try_into().ok()?),
+        })
     }
 
     /// Whether it has a command for the application.
@@ -204,6 +222,9 @@ impl Request<'_> {
                 command: &[],
             });
         }
+        if let Some(at) = Kind::skip_in(bytes) {
+            return Ok(Request { kind: Kind::Skip(at), time, command: &[] });
+        }
         Ok(Request { kind, time, command: rest })
     }
 
@@ -241,6 +262,11 @@ mod tests {
             }
             assert_eq!(Request::read(bytes), Request { kind, time, command: b"x" });
         }
+        let (skip, bytes) = (
+            Kind::Skip(Position { decree: Decree(7), index: 2 }),
+            b"\x03RSLSKIP!\x07\0\0\0\0\0\0\0\x02\0\0\0",
+        );
+        assert_eq!((&skip.bare(None)[..], Request::read(bytes).kind), (&bytes[..], skip));
         for (is_demanded, bytes) in [(false, &b"\x03RSLCHECK"[..]), (true, b"\x03RSLCHECK!")] {
             let kind = Kind::Check { is_demanded };
             assert_eq!(

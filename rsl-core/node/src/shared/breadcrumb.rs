@@ -2,43 +2,51 @@
 //! command and no applied one [V7-52].
 //!
 //! A panic or an error is noted when it happens. An application may also take the whole process with it. For that, a start says in the
-//! note that it executes its log. If the next start finds that word, it notes each command before it is applied.
+//! note that it executes its log. If the next start finds that word, it notes each command before it is applied. After the start, the
+//! execution touches neither the file nor its lock.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
+use parking_lot::Mutex;
+
+use super::Progress;
 use crate::format::{EXECUTION_FILE, ExecutionNote, Unfinished};
 use crate::storage::{Disk, DiskFile, OpenMode, read_execution};
-use crate::types::{Decree, Instant};
-
-/// The last applied decree is written at most this often.
-const INTERVAL: Duration = Duration::from_secs(1);
+use crate::types::Decree;
 
 #[derive(Default)]
 pub(crate) struct Breadcrumb {
+    /// The last decree that the application has applied, and the one in the file.
+    applied: AtomicU64,
+    written: AtomicU64,
+    /// This start has not got through its log yet, which ends with this decree.
+    is_starting: AtomicBool,
+    end_of_start: AtomicU64,
+    file: Mutex<NoteFile>,
+}
+
+#[derive(Default)]
+struct NoteFile {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
-    /// It is written but for `applied`, which follows at `write_at` or at the end.
     note: ExecutionNote,
-    write_at: Instant,
-    /// This start has not got through its log yet.
-    is_starting: bool,
-    /// Nor had the last one, so each command is noted. What that has named stays until its decree.
+    /// The last start has not got through its log, so each command is noted. What that has named stays until its decree.
     is_tracing: bool,
 }
 
 impl fmt::Debug for Breadcrumb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.note.fmt(f)
+        f.debug_struct("Breadcrumb").field("applied", &self.applied).finish_non_exhaustive()
     }
 }
 
 impl Breadcrumb {
     /// Reads what the last run has left.
-    pub(crate) fn open(disk: &Arc<dyn Disk>, directory: &Path) -> Breadcrumb {
+    pub(crate) fn open(&self, disk: &Arc<dyn Disk>, directory: &Path) {
         let note = read_execution(&**disk, directory).unwrap_or_default();
         if let Some(unfinished) = note.unfinished {
             tracing::warn!(
@@ -47,97 +55,119 @@ impl Breadcrumb {
                 "the last run has ended in {unfinished} (see docs/RECOVERY.md#a-poison-command)"
             );
         }
-        Breadcrumb {
-            directory: Some((Arc::clone(disk), directory.to_owned())),
-            is_starting: true,
-            is_tracing: note.is_starting || note.unfinished.is_some(),
-            note,
-            ..Breadcrumb::default()
+        self.is_starting.store(true, SeqCst);
+        [&self.applied, &self.written].into_iter().for_each(|decree| decree.store(note.applied.0, SeqCst));
+        let (directory, is_tracing) =
+            (Some((Arc::clone(disk), directory.to_owned())), note.is_starting || note.unfinished.is_some());
+        *self.file.lock() = NoteFile { directory, file: None, note, is_tracing };
+    }
+
+    pub(crate) fn set_end_of_start(&self, decree: Decree) {
+        self.end_of_start.store(decree.0, SeqCst);
+    }
+
+    /// Whether the execution may write the file, so that it must not run on the loop.
+    pub(crate) fn is_watching(&self) -> bool {
+        self.is_starting.load(SeqCst)
+    }
+
+    /// Whether the file lacks an applied decree.
+    pub(crate) fn has_news(&self) -> bool {
+        self.applied.load(SeqCst) > self.written.load(SeqCst)
+    }
+
+    /// The application is about to get a batch. Returns whether each of its commands has to be [noted](Self::note).
+    pub(crate) fn begin(&self, decree: Decree) -> bool {
+        let Some(mut file) = self.is_watching().then(|| self.file.lock()).filter(|_| self.is_watching())
+        else {
+            return false;
+        };
+        if !std::mem::replace(&mut file.note.is_starting, true) {
+            self.write(&mut file, false);
+        }
+        file.is_tracing && !file.names_later(decree)
+    }
+
+    pub(crate) fn note(&self, unfinished: Unfinished) {
+        let mut file = self.file.lock();
+        // The reason of the last run stays until this one knows better.
+        if self.is_watching() && file.note.unfinished.replace(unfinished) != Some(unfinished) {
+            file.note.why.clear();
+            self.write(&mut file, false);
         }
     }
 
+    /// The application has applied the batch of a decree.
+    pub(crate) fn finish(&self, decree: Decree) {
+        self.applied.fetch_max(decree.0, SeqCst);
+        if let Some(mut file) = self.is_watching().then(|| self.file.lock())
+            && !file.names_later(decree)
+            && file.note.unfinished.take().is_some()
+        {
+            file.note.why.clear();
+            self.write(&mut file, false);
+        }
+    }
+
+    /// A start finds the state at this decree. If that was copied, it may have the command that the note names, which cannot be skipped then.
+    pub(crate) fn pass(&self, decree: Decree) {
+        let mut file = self.file.lock();
+        if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
+            self.applied.fetch_max(named.decree.0, SeqCst);
+            file.note = ExecutionNote::default();
+            self.write(&mut file, true);
+        }
+    }
+
+    /// The application has failed.
+    pub(crate) fn fail(&self, unfinished: Unfinished, why: &str) {
+        let mut file = self.file.lock();
+        (file.note.unfinished, file.note.why) = (Some(unfinished), why.chars().take(4096).collect());
+        self.write(&mut file, true);
+        file.directory = None;
+    }
+
+    /// Writes the last applied decree, and ends the start unless a part of its log or the command in the note is still to come.
+    pub(crate) fn write_progress(&self, progress: &Progress) {
+        let (mut file, executed) = (self.file.lock(), progress.finished());
+        let is_through = !progress.lacks_state() && executed.0 >= self.end_of_start.load(SeqCst);
+        let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
+        if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
+        {
+            // A power failure must not bring back the word that this member has not applied a command.
+            let is_durable = std::mem::take(&mut file.is_tracing);
+            file.note = ExecutionNote::default();
+            self.write(&mut file, is_durable);
+        } else if self.has_news() {
+            self.write(&mut file, false);
+        }
+    }
+
+    /// The run ends in good order. A look that hangs in the file is not waited for.
+    pub(crate) fn close(&self) {
+        if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
+            self.has_news().then(|| self.write(&mut file, false));
+            (file.directory, file.file) = (None, None);
+        }
+    }
+
+    /// Nothing depends on the file but an operator's command, which is refused without it.
+    fn write(&self, file: &mut NoteFile, is_durable: bool) {
+        file.note.applied = Decree(self.applied.load(SeqCst));
+        self.written.store(file.note.applied.0, SeqCst);
+        if let Err(error) = file.write(is_durable) {
+            tracing::debug!(%error, "{EXECUTION_FILE} cannot be written");
+        }
+    }
+}
+
+impl NoteFile {
     /// Whether the command that the note names is still to come after this decree.
     fn names_later(&self, decree: Decree) -> bool {
         self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
     }
 
-    /// The application is about to get a batch. Returns whether each of its commands has to be [noted](Self::note).
-    pub(crate) fn begin(&mut self, decree: Decree) -> bool {
-        if self.is_starting && !self.note.is_starting {
-            self.note.is_starting = true;
-            self.write(false);
-        }
-        self.is_tracing && !self.names_later(decree)
-    }
-
-    pub(crate) fn note(&mut self, unfinished: Unfinished) {
-        // The reason of the last run stays until this one knows better.
-        if self.note.unfinished.replace(unfinished) != Some(unfinished) {
-            self.note.why.clear();
-            self.write(false);
-        }
-    }
-
-    /// The application has applied the batch of a decree.
-    pub(crate) fn finish(&mut self, decree: Decree, now: Instant) {
-        let is_new = decree > self.note.applied;
-        self.note.applied = self.note.applied.max(decree);
-        let was_named = !self.names_later(decree) && self.note.unfinished.take().is_some();
-        if was_named {
-            self.note.why.clear();
-        }
-        if was_named || (is_new && now >= self.write_at) {
-            self.write_at = now + INTERVAL;
-            self.write(false);
-        }
-    }
-
-    /// A start finds the state at this decree. If that was copied, it may have the command that the note names, which cannot be skipped then.
-    pub(crate) fn pass(&mut self, decree: Decree) {
-        if let Some(named) = self.note.unfinished.filter(|named| named.decree <= decree) {
-            self.note =
-                ExecutionNote { applied: self.note.applied.max(named.decree), ..ExecutionNote::default() };
-            self.write(true);
-        }
-    }
-
-    /// The application has failed.
-    pub(crate) fn fail(&mut self, unfinished: Unfinished, why: &str) {
-        (self.note.unfinished, self.note.why) = (Some(unfinished), why.chars().take(4096).collect());
-        self.write(true);
-        self.directory = None;
-    }
-
-    /// The start has executed its log up to `executed`. It is over unless the command that the note names is still to come.
-    pub(crate) fn end_start(&mut self, executed: Decree) {
-        if !self.is_starting || self.names_later(executed) {
-            return;
-        }
-        // A power failure must not bring back the word that this member has not applied a command.
-        let is_durable = std::mem::take(&mut self.is_tracing);
-        self.is_starting = false;
-        if self.note.is_starting || self.note.unfinished.is_some() {
-            self.note = ExecutionNote { applied: self.note.applied, ..ExecutionNote::default() };
-            self.write(is_durable);
-        }
-    }
-
-    /// The run ends in good order.
-    pub(crate) fn close(&mut self) {
-        if self.file.is_some() {
-            self.write(false);
-        }
-        (self.directory, self.file) = (None, None);
-    }
-
-    /// Nothing depends on the file but an operator's command, which is refused without it.
-    fn write(&mut self, is_durable: bool) {
-        if let Err(error) = self.try_write(is_durable) {
-            tracing::debug!(%error, "{EXECUTION_FILE} cannot be written");
-        }
-    }
-
-    fn try_write(&mut self, is_durable: bool) -> io::Result<()> {
+    fn write(&mut self, is_durable: bool) -> io::Result<()> {
         let (Some((disk, directory)), text) = (&self.directory, self.note.encode()) else { return Ok(()) };
         let file = match &self.file {
             Some(file) => file,

@@ -92,7 +92,9 @@ impl NodeState {
     /// Publishes what a start in this version has restored.
     pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
         let (progress, recovered) = (&self.progress, &started.recovered);
-        let is_under_repair = self.service.repairs.lock().pending.is_some();
+        let is_under_repair =
+            self.service.repairs.lock().pending.is_some() || self.service.refusal.get().is_some();
+        self.service.breadcrumb.set_end_of_start(recovered.accepted.decree());
         progress
             .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
         progress.set_executed(recovered.executed);
@@ -101,6 +103,11 @@ impl NodeState {
         progress.set_version(version);
         *self.stored.promised.lock() = recovered.relearn.is_none().then_some(recovered.promised);
         *self.configuration.lock() = recovered.state_configuration.clone();
+    }
+
+    /// The last note of a run in its directory. It waits for the disk.
+    pub fn close_notes(&self) {
+        self.service.breadcrumb.close();
     }
 
     /// Accepts a request for whichever member is primary.

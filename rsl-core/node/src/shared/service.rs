@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 
 use super::{Breadcrumb, Checksums, MajorityClock, Trail};
 use crate::format::{Repair, Repairs};
-use crate::replicated::{Position, Rules, Time};
+use crate::replicated::{Kind, Position, Rules, Time};
 use crate::types::{Decree, Instant};
+use crate::wire::Vote;
 
 /// A member keeps and reports so many of its newest digests.
 pub(crate) const DIGESTS: usize = 8;
@@ -63,7 +64,11 @@ pub struct ServiceState {
     pub(crate) clock: Mutex<Option<MajorityClock>>,
     /// The contents of the repairs file.
     pub(crate) repairs: Mutex<Repairs>,
-    pub(crate) breadcrumb: Mutex<Breadcrumb>,
+    pub(crate) breadcrumb: Breadcrumb,
+    /// Why the last load has failed.
+    pub(crate) load_error: Mutex<Option<String>>,
+    /// Why the replica has started without a state, if its application has refused the checkpoint [HARD-374].
+    pub(crate) refusal: OnceLock<String>,
     /// The lowest version among the other members that this one hears.
     pub(crate) lowest_version: Mutex<Option<u32>>,
 }
@@ -96,7 +101,16 @@ impl ServiceState {
         }
     }
 
-    /// The commands of this decree that the members have agreed to skip.
+    /// Takes the skips that a committed vote orders. Returns whether any is new [V7-52].
+    pub(crate) fn note_skips(&self, vote: &Vote) -> bool {
+        if !self.is_on() {
+            return false;
+        }
+        let skips: Vec<Position> = vote.request_slices().filter_map(Kind::skip_in).collect();
+        !skips.is_empty() && self.repairs.lock().add_skips(&skips)
+    }
+
+    /// The commands of this decree that are skipped.
     pub(crate) fn skips_in(&self, decree: Decree) -> Vec<Position> {
         self.repairs.lock().skips.iter().copied().filter(|skip| skip.decree == decree).collect()
     }

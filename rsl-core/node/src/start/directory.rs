@@ -2,21 +2,39 @@
 
 use std::io;
 use std::net::SocketAddrV4;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{OtherMember, Start, StartError, StartJournal};
-use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey};
-use rsl_core_protocol::types::DirectoryId;
+use rsl_core_protocol::format::{
+    CheckpointHeader, DirectoryRecord, FileName, IDENTITY_FILE, Identity, JournalKey, Past, copy_mark,
+};
+use rsl_core_protocol::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet};
 use rsl_core_protocol::wire::ListHash;
 use rsl_core_storage::{
-    Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, Listing, LockError, LogWriter,
-    give_up_damaged_journal, read_lineage, read_record,
+    CheckpointReader, Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, Listing,
+    LockError, LogWriter, give_up_damaged_journal, read_identity, read_lineage, read_record,
 };
 
-/// Deletes old checkpoints if the disk is too full for the small files and the journal of a start.
+/// A restart in place never begins a new directory where the last one was [HARD-399].
+pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
+    let path = start.data_directory()?;
+    if start.is_restart && Listing::read(&**start.disk, &path).unwrap_or_default().history().next().is_none()
+    {
+        let why = "the member directory has been moved or deleted (see docs/RECOVERY.md#deleted-files-or-a-replaced-volume)";
+        return Err(DirectoryError::Io { path, source: io::Error::new(io::ErrorKind::NotFound, why) });
+    }
+    Ok(())
+}
+
+/// Deletes old checkpoints if the disk is too full for the small files and the journal of a start, unless the directory may be that of
+/// another member.
 pub(super) fn make_room(start: &Start<'_>) {
-    if let Ok(path) = start.data_directory() {
+    let is_own = |path: &PathBuf| match IdentityAtStart::read(&**start.disk, path) {
+        IdentityAtStart::Kept(identity) => identity.member == start.node.id,
+        found => matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_)),
+    };
+    if let Some(path) = start.data_directory().ok().filter(is_own) {
         let journal = start.journal.and_then(|journal| start.disk.free_space(journal).ok());
         // The same free space is taken for the same volume.
         let is_shared = journal.is_some() && journal == start.disk.free_space(&path).ok();
@@ -100,7 +118,7 @@ pub(super) fn note_journal(
 pub(super) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
     if !start.has_identity {
-        return directory.start_as_legacy().map_err(failed);
+        return Ok(());
     }
     directory.take_over().map_err(failed)?.iter().for_each(|takeover| tracing::warn!("{takeover}"));
     Ok(())
@@ -135,15 +153,37 @@ pub(super) fn open_identity(
     };
     let current =
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-    let Some(mut record) = known else {
+    let (is_cleaned, newest) = examine_history(directory, node.id).map_err(failed)?;
+    // Nothing is left of the other member, and this one has never been there.
+    let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
+    is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
+    let Some(mut record) = known.filter(|_| !is_reused) else {
         let file = current(random_directory_id(random));
         let mut record: DirectoryRecord = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
         record.past.has_lost_identity = is_lost;
         write_identity(directory, &record);
         return Ok(record);
     };
-    let known = record.identity;
-    if known.member != node.id {
+    let (known, was_cleaned) = (record.identity, record.past.is_cleaned);
+    // ChangeReplicaSet has added this member to a configuration that has run without it, so it has promised nothing there.
+    let is_named = |configuration: &Configuration| {
+        let own = configuration.members.nodes.iter().filter(|listed| listed.id == node.id).cloned().collect();
+        let entries = ListHash::entries(&MemberSet { nodes: own, ..MemberSet::default() });
+        let Past { voted_in, list, .. } = &record.past;
+        configuration.number == *voted_in && !list.is_empty() && entries.iter().any(|own| !list.contains(own))
+    };
+    if known.member != node.id
+        && newest.and_then(|header| header.configuration).as_ref().is_some_and(is_named)
+    {
+        tracing::warn!(
+            "this directory comes from member {}, and an operator has given it to this one",
+            known.member
+        );
+        record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
+        (record.generation, record.members) = (0, Vec::new());
+        directory.write_record(&record).map_err(failed)?;
+        return Ok(record);
+    } else if known.member != node.id {
         if start.members.is_some_and(|members| !members.contains(known.member)) {
             let other = OtherMember { path, found: known.member, own: node.id };
             return Err(StartError::OtherMember(Box::new(other)));
@@ -171,10 +211,37 @@ pub(super) fn open_identity(
             "the directory was last used at another address: if this is a copy, stop this replica; if the member has moved, \
              the configuration has to name its new address (see docs/RECOVERY.md#a-member-has-moved)"
         );
+    }
+    record.past.is_cleaned |= is_cleaned && known.claim.settled.is_some();
+    if file != known || record.past.is_cleaned != was_cleaned {
         record.identity = file;
         write_identity(directory, &record);
     }
     Ok(record)
+}
+
+/// Whether a script has deleted the logs and checkpoints, and perhaps put a checkpoint of another member there. Also returns the header
+/// of the newest checkpoint [V7-55].
+fn examine_history(directory: &Directory, own: MemberId) -> io::Result<(bool, Option<CheckpointHeader>)> {
+    let disk = &**directory.disk();
+    let files = Listing::read(disk, directory.path())?;
+    let header = |decree: &Decree| {
+        Some(
+            CheckpointReader::open(disk, &directory.file(FileName::Checkpoint(*decree)))
+                .ok()?
+                .header()
+                .clone(),
+        )
+    };
+    let owner = read_identity(disk, directory.path()).ok().flatten().map_or(own, |identity| identity.member);
+    let is_seed = |decree: &Decree| {
+        !files.history().any(|name| name == copy_mark(*decree))
+            && header(decree).is_some_and(|header| header.member != owner)
+    };
+    Ok((
+        files.logs.is_empty() && files.checkpoints.iter().all(is_seed),
+        files.checkpoints.last().and_then(header),
+    ))
 }
 
 /// Until the first checkpoint, the members come from the caller. A list that drops one of them could make a second majority, so the
@@ -194,7 +261,10 @@ pub(super) fn check_list(
     let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
     if !files.checkpoints.is_empty() {
         return Ok(());
-    } else if !(recorded.iter().all(|entry| given.contains(entry)) || files.logs.is_empty()) {
+    } else if !(recorded.iter().all(|entry| given.contains(entry))
+        || files.logs.is_empty()
+        || record.past.is_cleaned)
+    {
         return Err(StartError::OtherMembers);
     }
     record.past.list = given;

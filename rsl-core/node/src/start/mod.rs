@@ -17,8 +17,8 @@ use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{
     Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, Provenance,
-    RestoreError, RestoreSettings, RestoreTarget, Restored, Resume, data_directory, read_repairs,
-    restore_or_learn, restore_or_repair,
+    RestoreError, RestoreReason, RestoreSettings, RestoreTarget, Restored, Resume, data_directory,
+    read_repairs, restore_or_learn, restore_or_repair,
 };
 
 /// The application, as a start calls it.
@@ -31,6 +31,9 @@ pub trait StartTarget: RestoreTarget {
 
     /// What has followed from the position of its state on disk. `None` if its state is in memory.
     fn resume(&self) -> Option<Resume>;
+
+    /// The application has refused a checkpoint. Returns whether it can start without a state, and copy that of another member.
+    fn does_without_state(&mut self, why: String) -> bool;
 
     /// Why the application has failed, if it has.
     fn failure(&self) -> Option<String>;
@@ -79,6 +82,8 @@ pub struct Start<'a> {
     pub has_identity: bool,
     /// Takes the place of our own restart.
     pub restore: Option<OtherRestore<'a>>,
+    /// The replica restarts in its process, so its directory must still be at its path.
+    pub is_restart: bool,
     /// The settings of the files.
     pub files: FileSettings,
     /// Paces and times the work on the files.
@@ -102,6 +107,8 @@ pub struct Started<J> {
     pub votes: Vec<Vote>,
     /// What the logs are known to have held.
     pub progress: Progress,
+    /// An operator has vouched for the directory.
+    pub is_vouched: bool,
     /// The contents of the repairs file.
     pub repairs: Repairs,
     /// What follows from the state on disk, which fits the log. `None` for a state in memory.
@@ -131,6 +138,7 @@ impl Start<'_> {
         target: &mut dyn StartTarget,
         random: &mut dyn FnMut() -> u64,
     ) -> Result<Started<J>, StartError> {
+        directory::require_last_run(&self)?;
         directory::make_room(&self);
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
@@ -171,11 +179,13 @@ impl Start<'_> {
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
-        let files =
-            Arc::new(Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer));
+        let is_vouched = directory.is_vouched();
+        let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
+        files.has_members = self.members.is_some();
         files.make_room(0);
         Ok(Started {
-            files,
+            files: Arc::new(files),
+            is_vouched,
             log,
             journal,
             identity,
@@ -206,7 +216,15 @@ impl Start<'_> {
         // A failure of the application is the cause of whatever the restart reports.
         match target.failure() {
             Some(why) => Err(StartError::Application(why)),
-            None => Ok(restored?),
+            None => match restored {
+                Err(error)
+                    if matches!(*error.reason, RestoreReason::Refused { is_copy: true, .. })
+                        && target.does_without_state(error.to_string()) =>
+                {
+                    self.restore(directory, target)
+                }
+                restored => Ok(restored?),
+            },
         }
     }
 

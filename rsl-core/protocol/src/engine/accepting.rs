@@ -302,7 +302,6 @@ impl Engine {
 
     pub(super) fn append(&mut self, record: Record, new_log: Option<Decree>) -> AppendSeq {
         let seq = self.cx.log.append(&record, self.cx.now, self.cx.acceptor_state());
-        self.admission.mark_directory();
         self.out.push(Effect::Append { seq, record, new_log });
         seq
     }

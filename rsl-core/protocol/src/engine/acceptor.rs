@@ -209,7 +209,7 @@ impl Acceptor {
                 if is_held && cx.promised == vote.ballot {
                     self.acknowledged_at = Some(cx.now);
                     let header = Header { payload: self.vote_payload, ..cx.term_header() };
-                    let counts = cx.votes && !cx.lacks_state;
+                    let counts = cx.votes && !cx.waits_for_state();
                     out.answer(
                         cx,
                         &to,
@@ -236,7 +236,7 @@ impl Acceptor {
             && cx.log.all_durable()
             && self.acknowledged_at.is_some()
             && self.accept_messages
-            && !cx.lacks_state;
+            && !cx.waits_for_state();
         if holds {
             self.acknowledged_at = Some(cx.now);
         }

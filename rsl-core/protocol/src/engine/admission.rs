@@ -4,8 +4,8 @@
 //! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
 //! `admission/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
 //!
-//! What it learns must not pass for its own history after a restart. So the driver marks the directory first
-//! (`promise.dat`), and the replica votes only after the mark is gone.
+//! What it learns must not pass for its own history after a restart, nor may a legacy program vote there. So the driver marks the
+//! directory at its first start (`promise.dat`), and the replica votes only after the mark is gone.
 
 mod newcomers;
 mod progress;
@@ -63,8 +63,6 @@ struct Vouched {
 /// A directory that may have lost something, and what it has found out.
 #[derive(Debug)]
 struct Loss {
-    /// Whether the directory is marked. An empty one needs no mark.
-    is_marked: bool,
     /// What its files prove.
     proved: Progress,
     /// The first configuration that began after the loss, if a primary has said so.
@@ -115,7 +113,6 @@ impl Loss {
     /// Its inquiries count from `asked`.
     fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
         Loss {
-            is_marked: mark.is_some(),
             proved: Progress::default(),
             known_from: mark.and_then(Promise::known_from),
             vouched: None,
@@ -173,7 +170,7 @@ impl Admission {
 
     /// The position that the directory has to record as missing.
     pub(super) fn mark(&self) -> Option<Position> {
-        let loss = self.loss.as_ref().filter(|loss| loss.is_marked)?;
+        let loss = self.loss.as_ref()?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
@@ -222,10 +219,10 @@ impl Admission {
         }
     }
 
-    /// Marks the directory before the first learned record or checkpoint is written to it.
-    pub(super) const fn mark_directory(&mut self) {
+    /// The directory has joined another set, so what its files have proved of the last one is void [V7-55].
+    pub(super) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
-            loss.is_marked = true;
+            *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
         }
     }
 
@@ -432,10 +429,6 @@ impl Admission {
     }
 
     pub(super) fn check_invariants(&self, cx: &Context) {
-        assert!(
-            self.loss.as_ref().is_none_or(|loss| loss.is_marked) || cx.log.last() == AppendSeq(0),
-            "the directory is marked before a returning member learns"
-        );
         assert!(
             !self.is_pending() || matches!(cx.role, Role::Inactive | Role::Initializing),
             "a directory that may lack something does not vote [HARD-395]"

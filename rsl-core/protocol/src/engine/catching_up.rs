@@ -78,7 +78,6 @@ impl Engine {
 
     /// Copies a checkpoint that replaces the state of this replica [XFER-24].
     pub(super) fn copy_state(&mut self, source: Source) {
-        self.admission.mark_directory();
         let own = self.checkpoints.current().0;
         if own > Decree::ZERO && self.cx.accepted.decree().follows(own) {
             self.out.report(Report::CopiesAgain);

@@ -62,6 +62,8 @@ pub trait Consensus: Sized + Send {
     fn must_relearn(&self) -> bool { false }
     /// Whether the directory has got its right to vote in this run, as a founder.
     fn has_founded(&self) -> bool { false }
+    /// Whether it fetches votes from another member.
+    fn is_fetching(&self) -> bool { false }
     /// The newest accepted vote, and the number of the configuration that votes.
     fn reached(&self) -> (Position, u32) { (self.status().accepted, self.status().configuration) }
     /// The highest decree that it is known to lack.
@@ -167,6 +169,9 @@ impl Consensus for Engine {
         self.cx.accepted.decree()
     }
 
+    fn is_fetching(&self) -> bool {
+        self.learner.is_learning()
+    }
     fn has_founded(&self) -> bool {
         self.admission.has_founded()
     }

@@ -120,6 +120,8 @@ pub(super) struct Context {
     /// The application's state is older than the checkpoint that points to it. What this replica holds could not restore the set,
     /// so its acknowledgements do not count.
     pub(super) lacks_state: bool,
+    /// It votes and may lead all the same [V7-52].
+    pub(super) counts_without_state: bool,
     /// The longest vote to propose: the smallest limit among the members.
     pub(super) vote_limit: u64,
     /// The last decree that has passed (is committed) and was handed to the application.
@@ -130,6 +132,11 @@ pub(super) struct Context {
 }
 
 impl Context {
+    /// Whether this replica counts for no majority, because its application has no state.
+    pub(super) const fn waits_for_state(&self) -> bool {
+        self.lacks_state && !self.counts_without_state
+    }
+
     pub(super) fn is_member(&self) -> bool {
         self.configuration.members.contains(self.settings.member)
     }

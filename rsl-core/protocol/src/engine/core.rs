@@ -121,6 +121,7 @@ impl Engine {
                 votes: false,
                 voting_peers: 0,
                 lacks_state,
+                counts_without_state: false,
                 passed: disk.executed,
                 executed: disk.executed,
                 log: LogBook::new(disk.logs, log_limit),

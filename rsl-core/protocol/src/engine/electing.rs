@@ -164,7 +164,7 @@ impl Engine {
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            let is_able = self.cx.votes && !self.cx.lacks_state && !self.checkpoints.stops_execution();
+            let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.checkpoints.stops_execution();
             let yields = draining || self.leadership.yields(&self.cx);
             if is_able && !yields && !is_led && self.lease.bound_until(&self.cx).is_none() {
                 self.checkpoints.cancel_automatic_save();
@@ -185,7 +185,10 @@ impl Engine {
             return false;
         }
         let succeeds = self.proposer.is_primary() && self.cx.decides_alone();
-        self.cx.settings.promote_while_catching_up || succeeds || self.cx.execution_is_idle()
+        self.cx.settings.promote_while_catching_up
+            || succeeds
+            || self.cx.lacks_state
+            || self.cx.execution_is_idle()
     }
 
     /// The application has answered whether this replica may become primary [PROTO-121] [PROTO-124].

@@ -157,6 +157,10 @@ pub enum Event {
     Founding(Founding),
     /// This replica has executed other requests than a majority. It never participates again [V7-47].
     Differs,
+    /// The directory has none of its history, and joins another set [V7-55].
+    OtherSet,
+    /// This replica waits for a command to be skipped. So it votes without a state, and may lead if the driver says so [V7-52].
+    CountsWithoutState,
 }
 
 /// What the application or the host requests.

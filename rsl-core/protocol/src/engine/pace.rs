@@ -45,15 +45,18 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Whether the own execution has stood still for too long, while another member has got further.
-    pub(super) fn hangs(&mut self, cx: &Context) -> bool {
+    /// Whether the own execution has stood still for too long, while another member has got further. One that has reported
+    /// in this term, and now only acknowledges votes, may have.
+    pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };
         }
         self.was_busy = !cx.execution_is_idle();
         cx.settings.watches_execution
             && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
-            && self.members.values().any(|member| member.executed > cx.executed)
+            && self.members.iter().any(|(member, known)| {
+                known.executed > cx.executed || (cx.follows(*member) && !reports(*member))
+            })
     }
 
     /// Takes what a member says in the answer to a heartbeat.

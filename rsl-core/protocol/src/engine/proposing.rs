@@ -17,7 +17,9 @@ impl Engine {
             return;
         }
         let votes_stall = is_due(self.votes_stall_at(), self.cx.now);
-        let is_stalled = self.pace.hangs(&self.cx) || votes_stall;
+        let is_stalled =
+            self.pace.hangs(&self.cx, |member| self.heartbeats.subscribers().any(|known| known == member))
+                || votes_stall;
         if is_stalled {
             self.leadership.yield_to_others(&self.cx);
         }
@@ -214,11 +216,12 @@ impl Engine {
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
     }
 
-    /// Whether the empty vote can be left out.
+    /// Whether the empty vote can be left out. Only a later vote proves in the logs that requests are chosen, and a restore needs that.
     fn needs_no_vote(&self) -> bool {
         self.cx.settings.fast_failover
             && self.proposer.is_established(&self.cx)
             && self.cx.accepted.decree() > Decree::ZERO
+            && self.cx.accepted.request_count() == 0
             && !self.checkpoints.needs_vote(&self.cx, &self.subscription)
             && (self.is_pipelining() || self.window.next_link(&self.cx).is_none())
             && self.heartbeats.all_hold_newest(&self.cx)

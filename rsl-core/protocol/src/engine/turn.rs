@@ -128,6 +128,8 @@ impl Engine {
             Event::Command(command) => deferred.commands.push(command),
             Event::Reset(member) => self.send_again(member),
             Event::Outdated(held) => self.on_outdated(held),
+            Event::OtherSet => self.admission.on_other_set(&self.cx),
+            Event::CountsWithoutState => self.cx.counts_without_state = true,
             Event::Differs => self.on_differs(),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
@@ -232,10 +234,7 @@ impl Engine {
             Command::RelinquishPrimary => self.proposer.on_relinquish(&self.cx, &mut self.out),
             Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
             Command::AllowSaveState(allowed) => self.checkpoints.allow(allowed),
-            Command::InstallCheckpoint(checkpoint) => {
-                self.admission.mark_directory();
-                self.install_checkpoint(checkpoint);
-            }
+            Command::InstallCheckpoint(checkpoint) => self.install_checkpoint(checkpoint),
             Command::SetAcceptMessages(accept) => self.acceptor.set_accepting(accept),
             Command::ChangeElectionDelay(delay) => {
                 self.cx.election_delay = self.cx.settings.random_election_delay(delay, &mut self.prng);

@@ -307,9 +307,16 @@ impl Lineage {
         Lineage { set, ..self }
     }
 
-    /// The record of a directory in this history.
+    /// The record of a directory that a tool has made for this history.
     #[must_use]
     pub fn record(&self, identity: Identity) -> DirectoryRecord {
+        DirectoryRecord {
+            past: Past { resumes_pipelining: true, ..Past::default() },
+            ..self.bare_record(identity)
+        }
+    }
+
+    fn bare_record(&self, identity: Identity) -> DirectoryRecord {
         let claim = SetClaim { settled: Some(self.set), proposal: None };
         DirectoryRecord { forks: self.forks.clone(), ..Identity { claim, ..identity }.into() }
     }
@@ -319,7 +326,7 @@ impl Lineage {
     pub fn encode(&self) -> Bytes {
         let directory = DirectoryId::from_bytes(STAND_IN).expect("it is not zero");
         let nobody = Identity::new(directory, MemberId::EMPTY, Ipv4Addr::UNSPECIFIED, 0, 0);
-        let mut fields = self.record(nobody).fields();
+        let mut fields = self.bare_record(nobody).fields();
         fields[DIRECTORY].fill(0);
         seal(fields)
     }

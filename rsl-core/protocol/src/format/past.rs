@@ -22,6 +22,12 @@ pub struct Past {
     pub has_met_history: bool,
     /// This file was found damaged, and the directory has not had the identity of a set since.
     pub has_lost_identity: bool,
+    /// Its logs and checkpoints were found deleted, and it has not had the right to vote since. So it may join another set [V7-55].
+    pub is_cleaned: bool,
+    /// Its set has used pipelining or was made by a tool, so it begins that again if it is founded with pipelining [V7-11].
+    pub resumes_pipelining: bool,
+    /// The number of the highest ballot that this library has logged here. `None` with pipelining, which excludes legacy [V7-48].
+    pub highest_ballot: Option<u32>,
     /// The hash of the committed history after some decrees, in ascending order. The hash begins at the first one [V7-47].
     pub history: Vec<(Decree, u64)>,
 }
@@ -58,7 +64,14 @@ impl Past {
     pub(super) fn put(&self, out: &mut BytesMut) {
         let (decree, ballot) = self.founded_at.unwrap_or_default();
         let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
-        let flags = [self.founded_at.is_some(), self.has_met_history, self.has_lost_identity];
+        let flags = [
+            self.founded_at.is_some(),
+            self.has_met_history,
+            self.has_lost_identity,
+            self.is_cleaned,
+            self.resumes_pipelining,
+            self.highest_ballot.is_some(),
+        ];
         out.put_u8(flags.iter().rev().fold(0, |all, flag| all << 1 | u8::from(*flag)));
         out.put_u32_le(self.voted_in);
         out.put_u64_le(decree.0);
@@ -66,13 +79,14 @@ impl Past {
         out.put_u64_le(list.len() as u64);
         list.iter().for_each(|entry| out.put_u64_le(*entry));
         // Beside many members, the oldest hashes after the first have no room.
-        let room = (MAX_SIZE - out.len() - 16) / 16;
+        let room = (MAX_SIZE - out.len() - 20) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);
         for (decree, hash) in self.history.iter().take(1).chain(self.history.iter().skip(1 + excess)) {
             out.put_u64_le(decree.0);
             out.put_u64_le(*hash);
         }
+        self.highest_ballot.into_iter().for_each(|ballot| out.put_u32_le(ballot));
     }
 
     pub(super) fn read(from: &mut Reader<'_>) -> Result<Past, DecodeError> {
@@ -89,6 +103,9 @@ impl Past {
             founded_at: (flags & 1 != 0).then_some(founded_at),
             has_met_history: flags & 2 != 0,
             has_lost_identity: flags & 4 != 0,
+            is_cleaned: flags & 8 != 0,
+            resumes_pipelining: flags & 16 != 0,
+            highest_ballot: (flags & 32 != 0).then(|| from.u32("highest ballot")).transpose()?,
             history,
         })
     }
@@ -105,7 +122,13 @@ impl DirectoryRecord {
     ) -> bool {
         let Some(checkpoint) = checkpoint.filter(|decree| *decree > Decree::ZERO) else { return false };
         let (past, members) = (&mut self.past, &configuration.members);
-        let is_prepared = if *past == Past::default() {
+        let kept = Past {
+            resumes_pipelining: past.resumes_pipelining,
+            highest_ballot: past.highest_ballot,
+            is_cleaned: past.is_cleaned,
+            ..Past::default()
+        };
+        let is_prepared = if *past == kept {
             let is_unused =
                 self.members.is_empty() && self.generation == 0 && newest.decree.follows(checkpoint);
             is_unused || self.members.iter().any(|known| !members.contains(known.member))
@@ -114,7 +137,7 @@ impl DirectoryRecord {
             has_list && past.list != ListHash::entries(members)
         };
         if is_prepared {
-            *past = Past { history: std::mem::take(&mut past.history), ..Past::default() };
+            *past = Past { history: std::mem::take(&mut past.history), ..kept };
             past.found(newest);
         }
         is_prepared

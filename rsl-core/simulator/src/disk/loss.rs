@@ -1,10 +1,11 @@
 //! Files that are gone or emptied while no process uses the disk.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::damage::PAGE_SIZE;
 use super::{Rng, SimDisk};
-use rsl_core_protocol::format::{FileName, LogScanner, Record};
+use rsl_core_protocol::format::{FileName, LogScanner, Record, TEMP_DIRECTORY};
 use rsl_core_protocol::types::Decree;
 
 /// What a directory loses.
@@ -71,6 +72,17 @@ impl SimDisk {
         }
         state.durable_names = state.names.clone();
         newest
+    }
+
+    /// A cleaner deletes the files in `Temp`, and a copy without the times gives the logs new ones.
+    pub(crate) fn clean(&self, now: Duration) {
+        let history = self.paths().into_iter().filter(|path| file_name(path).is_some());
+        history.for_each(|path| self.set_modified(&path, now));
+        let state = &mut *self.state();
+        let is_kept =
+            |path: &PathBuf, _: &mut usize| !path.parent().is_some_and(|it| it.ends_with(TEMP_DIRECTORY));
+        state.names.retain(is_kept);
+        state.durable_names.retain(is_kept);
     }
 
     /// The highest decree that a log or a checkpoint has a vote for.

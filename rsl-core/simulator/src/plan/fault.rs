@@ -87,6 +87,8 @@ pub(crate) enum Fault {
     RestoreOne { node: usize, lasts: Duration },
     /// The logs are deleted while the replica runs, and perhaps the checkpoints too.
     DeleteFiles { node: usize, checkpoints: bool },
+    /// The directory is renamed or its volume is detached while the replica runs.
+    MoveDirectory { node: usize, is_unmounted: bool },
     /// The process stands still, and then handles all that has piled up in one turn.
     Freeze { node: usize, lasts: Duration },
     /// Messages between these nodes and the others are stopped.
@@ -153,6 +155,7 @@ impl Fault {
         | Fault::OldDirectory { node, .. }
         | Fault::RestoreOne { node, .. }
         | Fault::DeleteFiles { node, .. }
+        | Fault::MoveDirectory { node, .. }
         | Fault::StoreFails { node, .. }
         | Fault::LoseStore { node, .. }
         | Fault::Freeze { node, .. }

@@ -40,6 +40,8 @@ pub(crate) struct Service {
 pub(crate) enum Incident {
     /// A command ends every member, or all but this one.
     Poison { immune: Option<usize> },
+    /// A command ends only this member, and the operator orders it to skip that without the others.
+    BadBuild { node: usize },
     /// A command has another answer and effect at this member.
     Stray { node: usize },
     /// The operator has a sound member take the state of another one.
@@ -111,6 +113,7 @@ impl Plan {
             let kinds = [
                 Incident::Poison { immune },
                 Incident::Poison { immune },
+                Incident::BadBuild { node },
                 Incident::Stray { node },
                 Incident::NeedlessRepair,
             ];

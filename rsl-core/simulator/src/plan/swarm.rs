@@ -224,6 +224,10 @@ impl Plan {
             };
             self.faults.push((rng.between(delay, self.safety), fault));
         }
+        for _ in 0..rng.pick(&[0, 0, 0, 2]) {
+            let fault = Fault::MoveDirectory { node: rng.index(nodes), is_unmounted: rng.chance(500) };
+            self.faults.push((rng.between(delay, self.safety), fault));
+        }
         self.faults.sort_by_key(|(at, _)| *at);
         self
     }

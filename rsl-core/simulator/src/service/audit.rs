@@ -85,7 +85,10 @@ impl Audit {
             (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => self.repeated(id, at, answer),
             (Kind::Command, Done::Applied(_))
             | (Kind::Checkpoint, Done::Checkpoint)
-            | (Kind::Alarm | Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime, Done::Alarm) => Ok(()),
+            | (
+                Kind::Alarm | Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime | Kind::Skip(_),
+                Done::Alarm,
+            ) => Ok(()),
             (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),
         }
     }

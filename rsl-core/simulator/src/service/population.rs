@@ -30,8 +30,10 @@ const MAX_AHEAD: u64 = 60_000_000;
 
 /// Whether the library has made this request by itself.
 pub(crate) fn is_of_library(request: &[u8]) -> bool {
-    Request::parse(request)
-        .is_ok_and(|request| matches!(request.kind, Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime))
+    Request::parse(request).is_ok_and(|request| match request.kind {
+        Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime | Kind::Skip(_) => true,
+        kind => kind == Kind::Checkpoint && request.command.is_empty(),
+    })
 }
 
 /// Completes a request. The core ignores the payload of an alarm or a checkpoint, where it only makes the bytes unique.

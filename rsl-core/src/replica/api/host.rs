@@ -1,7 +1,7 @@
 //! Connects a node to its [`StateMachine`], and to the threads of the replica.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use super::state_machine::{Snapshot, StateMachine, StateReader};
@@ -29,11 +29,22 @@ impl<'a> MachineHost<'a> {
     pub(crate) fn executor(&self) -> Executor<'_> {
         Executor { state: self.shared, host: self }
     }
+
+    /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless
+    /// that leads elsewhere by now.
+    fn name_of(&self, file: &Path) -> PathBuf {
+        let (given, own) = (&self.shared.given_dir, self.shared.config.working_dir());
+        match file.strip_prefix(own) {
+            Ok(rest) if std::path::absolute(given).is_ok_and(|now| now == own) => given.join(rest),
+            _ => file.to_owned(),
+        }
+    }
 }
 
 impl Host for MachineHost<'_> {
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool {
-        let mut checkpoint = checkpoint.map(|(reader, path)| LoadedState { reader, path });
+        let (reader, path) = checkpoint.map(|(reader, path)| (reader, self.name_of(path))).unzip();
+        let mut checkpoint = reader.zip(path.as_deref()).map(|(reader, path)| LoadedState { reader, path });
         self.machine.load_state(checkpoint.as_mut().map(|checkpoint| checkpoint as _))
     }
 
@@ -55,7 +66,7 @@ impl Host for MachineHost<'_> {
 
     fn notify(&self, notification: Notification) {
         let MachineHost { shared, machine, directory } = self;
-        let path = |decree| directory.join(FileName::Checkpoint(decree).to_string());
+        let path = |decree| self.name_of(&directory.join(FileName::Checkpoint(decree).to_string()));
         match notification {
             Notification::Abort(cookie, why) => machine.abort_request(why, cookie),
             Notification::AbortChange(cookie, why) => machine.abort_change_configuration(why, cookie),

@@ -7,6 +7,7 @@ use crate::engine::{Answer, Event, Question, QuestionId, Status, StopReason};
 use crate::node::ExecutionOrder;
 use crate::replica::api::{CookieSink, MachineHost, StateMachine};
 use crate::replica::catch_up::{Copier, StateCopy};
+use crate::replica::commit::LAST_WRITE;
 use crate::replica::peers::Resolver;
 use crate::replica::shared::{Ending, Refused, Shared};
 use crate::runtime::ThreadGroup;
@@ -194,6 +195,11 @@ impl CallbackThread {
         copier.end();
         shared.execution.change(ExecutionOrder::stop);
         groups.execution.join();
+        // The application has to hear of the end even if the disk hangs. The threads that wait for it keep the directory locked.
+        let hangs = || shared.progress.writing_for(shared.clock.now()) >= LAST_WRITE;
+        if !hangs() {
+            shared.close_notes();
+        }
         let left = shared.order.lock().take_last(&shared);
         MachineHost::new(&shared, &*machine, copier.directory()).executor().deliver(left);
         // This releases the directory. It may be opened again as soon as the replica has ended.
@@ -218,7 +224,7 @@ impl CallbackThread {
         machine.shut_down(Refused::ShuttingDown);
         drop(inside);
         shared.admission.ended();
-        groups.native.join();
+        groups.native.join_unless(hangs);
         shared.end(reason, last);
     }
 }

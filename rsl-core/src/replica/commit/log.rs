@@ -29,7 +29,7 @@ const IDLE_LOOKS: u32 = 50;
 const HANGS: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time that the end of a replica waits for a disk that hangs.
-const LAST_WRITE: Duration = Duration::from_secs(2);
+pub(crate) const LAST_WRITE: Duration = Duration::from_secs(2);
 
 /// The write under way, with what the statistics need.
 #[derive(Debug)]

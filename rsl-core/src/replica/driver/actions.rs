@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Driver, Turned};
 use crate::engine::{Consensus, Destination, Question, Role};
+use crate::node::files::look;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
 use crate::replica::shared::{Cookie, LoopMessage};
@@ -26,7 +27,7 @@ impl<C: Consensus> Driver<C> {
 
     fn perform_one(&mut self, now: Instant, action: Action, turned: &mut Turned) {
         match action {
-            Action::Mark(mark) => turned.stop = mark.write(&self.files).err(),
+            Action::Look => self.look(),
             Action::StoreIdentity => self.store_identity(),
             Action::Announce(both) => {
                 self.announcement = Some(both.0);
@@ -127,6 +128,14 @@ impl<C: Consensus> Driver<C> {
         let body = move || shared.mailbox.post(LoopMessage::Identity(files.write_identity()));
         if let Err(error) = self.transfers.native("identity", body) {
             self.shared.mailbox.post(LoopMessage::Identity(Err(crate::limits::explain_thread(error))));
+        }
+    }
+
+    fn look(&self) {
+        let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
+        let body = move || shared.mailbox.post(LoopMessage::Looked(Some(look(&files, &shared))));
+        if self.transfers.native("files", body).is_err() {
+            self.shared.mailbox.post(LoopMessage::Looked(None));
         }
     }
 

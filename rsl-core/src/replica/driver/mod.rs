@@ -171,8 +171,10 @@ impl<C: Consensus> Driver<C> {
         let Driver { shared, net, members, events, .. } = self;
         let now = self.node.turn(&mut Sockets { shared, net, members, events }, &mut self.actions);
         let turned = self.perform(now);
-        // A learn query is answered in the same turn or never [WIRE-34].
-        self.callers.learn_queries.clear();
+        // A learn query is answered in the same turn or never, but that answer may be held back [WIRE-34].
+        if !self.node.holds_messages() {
+            self.callers.learn_queries.clear();
+        }
         turned
     }
 
@@ -190,6 +192,7 @@ impl<C: Consensus> Driver<C> {
         match message {
             LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),
             LoopMessage::Identity(written) => return self.give(NodeEvent::IdentityStored(written)),
+            LoopMessage::Looked(sight) => return self.give(NodeEvent::Looked(sight)),
             LoopMessage::Logged(result) => return self.give(NodeEvent::Written(result)),
             LoopMessage::LearnQuery { from, message, answer } => {
                 self.callers.learn_queries.insert(from.connection, answer);

@@ -48,6 +48,8 @@ pub(crate) enum LoopMessage {
     Resolved(Node),
     /// Writing the identity file has ended.
     Identity(std::io::Result<()>),
+    /// The result of a look at the files.
+    Looked(Option<Box<crate::node::files::Sight>>),
     /// Adopt a first member set [PROTO-159].
     Bootstrap {
         /// The members.

@@ -57,6 +57,8 @@ pub(crate) struct Shared {
     pub(crate) state: Arc<NodeState>,
     pub(crate) node: Node,
     pub(crate) config: Config,
+    /// See [`Setup::given_dir`].
+    pub(crate) given_dir: std::path::PathBuf,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
     pub(crate) tls: Tls,
@@ -174,6 +176,7 @@ impl Shared {
         Shared {
             node: setup.node.clone(),
             config: config.clone(),
+            given_dir: setup.given_dir.clone(),
             runtime: setup.runtime.clone(),
             clock,
             tls: setup.tls.clone(),

@@ -53,7 +53,7 @@ impl Replica {
         machine: Arc<dyn StateMachine>,
         restore: Option<Restore>,
     ) -> Result<Replica, StartError> {
-        let setup = setup.with_named_tls()?;
+        let setup = setup.with_absolute_paths().with_named_tls()?;
         setup.check()?;
         let _starting = setup.runtime.admit().ok_or(StartError::Closed)?;
         let shared = Arc::new(Shared::new(&setup));
@@ -219,6 +219,7 @@ fn restore_state(
         zeroes_ahead: if config.zeroed_log { Preallocation::ZEROES } else { 0 },
         has_identity,
         restore: restore.as_ref().map(|restore| restore as _),
+        is_restart: shared.last_stop.is_some(),
         files: FileSettings {
             retention: retention(setup),
             member: setup.node.id,

@@ -249,13 +249,7 @@ fn checkpoints_are_taken_and_loaded() {
     wait_for(&recorder, |events| executions(events).len() == 2);
     assert!(!recorder.events().iter().any(|event| matches!(event, Event::Saved(_))));
     let temp = place.path().join("101").join("Temp");
-    let mut left: Vec<_> = std::fs::read_dir(temp).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    left.sort();
-    assert_eq!(
-        left,
-        [crate::storage::SIGN_FILE, crate::storage::SIGN_DIRECTORY],
-        "a declined save leaves nothing"
-    );
+    assert_eq!(std::fs::read_dir(temp).unwrap().count(), 0, "a declined save leaves nothing");
     replica.allow_save_state(true);
     replicate(&replica, b"b", 3).unwrap();
     wait_for(&recorder, |events| events.iter().any(|event| matches!(event, Event::Saved(_))));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::aside::SET_ASIDE;
 use crate::format::{
     BLOCK_ALIGNMENT, FileNote, JournalBlock, JournalEntry, JournalKey, JournalMark, journal_id,
     read_exact_at, round_to_page,
@@ -12,8 +13,6 @@ use crate::{Disk, DiskFile, OpenMode};
 
 /// The suffix of journal files. The number before it only makes the name unique.
 pub(super) const SUFFIX: &str = ".journal";
-/// Added to the name of a file that is set aside.
-pub(super) const SET_ASIDE: &str = ".unreachable";
 /// The empty file that exists while the files of a damaged journal are set aside.
 pub(super) const UNFINISHED: &str = "damaged";
 /// The beginning of a block: it says that there is one, and of which journal file.

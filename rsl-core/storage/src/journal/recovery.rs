@@ -268,7 +268,7 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     };
     guard::raise(disk, directory)?;
     // A tool may have no `Temp` directory here.
-    let new = directory.join(format!("{PROMISE_FILE}.new"));
+    let new = directory.join(format!("{PROMISE_FILE}.tmp"));
     let file = disk.open(&new, OpenMode::Write).or_else(|_| disk.open(&new, OpenMode::Create))?;
     file.set_len(0).and_then(|()| file.write_at(0, &promise.encode())).and_then(|()| file.sync())?;
     drop(file);

@@ -8,13 +8,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::reader::{Contents, SET_ASIDE, UNFINISHED, name_of};
+use super::reader::{Contents, UNFINISHED, name_of};
 use super::recovery::is_damaged;
+use crate::aside::set_aside;
 use crate::directory::{Directory, DirectoryError};
 use crate::disk::{Disk, LockError, OpenMode};
 use crate::format::{JOURNAL_FILE, PROGRESS_FILE, Promise};
 use crate::history::History;
-use crate::rewrite::with_suffix;
 use crate::types::MemberSet;
 
 /// Sets all files of a journal aside if one is damaged. Returns the damage. Then open the journal
@@ -41,7 +41,7 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     for entry in disk.list(journal)? {
         let path = journal.join(entry.name);
         if name_of(&path).is_some() {
-            disk.rename(&path, &with_suffix(&path, SET_ASIDE))?;
+            set_aside(disk, &path)?;
         }
     }
     disk.sync_dir(journal)?;
@@ -85,6 +85,6 @@ pub fn give_up_damaged_journal(
         marked => marked.map_err(failed)?,
     }
     let mark = path.join(JOURNAL_FILE);
-    disk.rename(&mark, &with_suffix(&mark, SET_ASIDE)).and_then(|()| disk.sync_dir(path)).map_err(failed)?;
+    set_aside(&**disk, &mark).and_then(|()| disk.sync_dir(path)).map_err(failed)?;
     Ok(true)
 }

@@ -112,6 +112,7 @@ impl Journal {
     ) -> Result<(Journal, EarlierRuns), LockError> {
         disk.create_dir(directory)?;
         let lock = disk.lock(directory)?;
+        let disk = disk.hold(directory).unwrap_or(disk);
         let contents = Contents::read(&*disk, directory)?;
         if contents.newest == 0 {
             sync_name(&*disk, directory)?;

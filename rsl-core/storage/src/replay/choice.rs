@@ -16,10 +16,11 @@ impl Replay<'_> {
         let (listing, limit) = (self.listing, self.limit);
         // A read has failed, so the application may hold a part of a checkpoint.
         let mut holds_damage = false;
-        // A checkpoint that the device or the application rejects may be intact and usable at the next start.
+        // A checkpoint that the device does not give may be intact and usable at the next start.
         let mut may_be_sound = false;
         for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
-            self.require_logs_after(decree)?;
+            self.require_logs_after(decree)
+                .map_err(|error| self.refusal(|_| true, false).unwrap_or(error))?;
             let mut reader = match self.open_checkpoint(decree) {
                 Ok(reader) => reader,
                 Err(error) => {
@@ -43,14 +44,24 @@ impl Replay<'_> {
             // The application may have ignored a read error. Its state must not be used then [STOR-46].
             if !loaded || reader.has_failed() {
                 holds_damage |= reader.has_failed();
-                may_be_sound |= !reader.has_failed();
-                self.skip_checkpoint(decree, promised, "the application could not load it".to_owned(), None);
+                let why = target.refusal().map(|why| format!(": {why}")).unwrap_or_default();
+                // The application may have stumbled over damage before a checksum has shown that.
+                if !reader.has_failed() && !matches!(reader.verify_rest(), Err(CheckpointError::Block { .. }))
+                {
+                    self.refused.push((decree, why.clone()));
+                }
+                self.skip_checkpoint(
+                    decree,
+                    promised,
+                    format!("the application could not load it{why}"),
+                    None,
+                );
                 continue;
             }
             self.use_checkpoint(decree, &reader);
             return Ok(());
         }
-        self.require_history(may_be_sound)?;
+        self.require_history(may_be_sound || !self.refused.is_empty())?;
         if !self.load_nothing(target, !holds_damage) || target.has_failed() {
             return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
         }
@@ -113,8 +124,18 @@ impl Replay<'_> {
         }
     }
 
+    /// The error for a start that cannot do without a sound checkpoint, if the application has refused one that `is_needed`.
+    pub(super) fn refusal(&self, is_needed: impl Fn(Decree) -> bool, is_copy: bool) -> Option<RestoreError> {
+        let (decree, why) = self.refused.iter().find(|(decree, _)| is_needed(*decree))?;
+        let path = self.path.join(FileName::Checkpoint(*decree).to_string());
+        Some(RestoreError::new(path, RestoreReason::Refused { why: why.clone(), is_copy }))
+    }
+
     /// The error for a start that needs the damaged newest checkpoint.
     pub(super) fn irreplaceable(&self, without: String) -> RestoreError {
+        if let Some(error) = self.refusal(|_| true, false) {
+            return error;
+        }
         let (decree, error) = self.damaged.clone().unwrap_or_default();
         let path = self.path.join(FileName::Checkpoint(decree).to_string());
         let directory = self.path.to_owned();

@@ -1,4 +1,4 @@
-//! A gap in the logs that only an unusable checkpoint covers, and the records after it [HARD-374].
+//! A gap in the logs that only a damaged checkpoint covers, and the records after it [HARD-374].
 
 use super::Replay;
 use super::records::{Current, promise_of_next_configuration};
@@ -11,15 +11,17 @@ use crate::wire::Vote;
 impl Replay<'_> {
     /// Sets a log without votes aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later
     /// start could use that checkpoint. Left in place, it would pass for the newest log [HARD-374] [STOR-17].
-    pub(super) fn leave_log_of_unusable_checkpoint(&mut self) {
+    pub(super) fn leave_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
         while let [_, .., newest] = &self.logs[..]
             && newest.indexed.last().is_none()
             && newest.indexed.name > self.accepted.decree().next()
             && self.unusable.iter().any(|(decree, _)| newest.indexed.name.follows(*decree))
         {
+            self.refusal(|decree| newest.indexed.name.follows(decree), true).map_or(Ok(()), Err)?;
             self.repeating.push(newest.indexed.name);
             self.logs.pop();
         }
+        Ok(())
     }
 
     /// Marks the unusable checkpoints that the shortened history does not reach. A later start may load one of them. Like a copied
@@ -59,6 +61,7 @@ impl Replay<'_> {
         let decree = found.decree();
         let covers =
             |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
+        self.refusal(|at| covers(&&(at, Ballot::EMPTY)), true).map_or(Ok(()), Err)?;
         // The log was started for the checkpoint directly before it, and that checkpoint contains all earlier
         // promises.
         if let Some(&(_, promised)) = self.unusable.iter().filter(covers).min()

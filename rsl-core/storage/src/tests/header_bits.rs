@@ -143,7 +143,9 @@ fn a_damaged_only_checkpoint() {
     let alone = start(&disk.fork(), &alone, App::default()).0.unwrap_err();
     let offline =
         offline_replay(&(Arc::new(disk.fork()) as Arc<dyn Disk>), &root(), Decree(11), &mut App::default());
-    for error in [refused, alone, offline.unwrap_err()] {
+    assert!(matches!(*refused.reason, RestoreReason::Refused { .. }), "{refused}");
+    assert_eq!(refused.path, path("9.codex"));
+    for error in [alone, offline.unwrap_err()] {
         assert!(matches!(*error.reason, RestoreReason::Irreplaceable { .. }), "{error}");
         assert_eq!(error.path, path("9.codex"));
     }

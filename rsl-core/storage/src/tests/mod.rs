@@ -16,6 +16,7 @@ mod after_damage;
 mod checkpoints;
 mod damage;
 mod guard;
+mod harmless;
 mod header_bits;
 mod identity;
 mod initial_state;

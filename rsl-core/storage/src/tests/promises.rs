@@ -374,18 +374,20 @@ fn change(decree: u64) -> Record {
 /// [PROTO-14] [PROTO-73].
 #[test]
 fn a_decision_behind_a_gap_raises_the_promise() {
-    let start_with = |records: &[Record], usable: bool| {
+    let start_with = |records: &[Record], has_header: bool| {
         let disk = disk();
         put_checkpoint(&disk, 1);
         put_log(&disk, 0, &votes(0..=2));
-        if usable {
+        if has_header {
             checkpoint(&disk, 9, vote_of(ProtocolVersion::V4, 10, 4), ballot(6), b"state");
+            let mut bytes = disk.get(&path("9.codex")).unwrap();
+            *bytes.last_mut().unwrap() ^= 1;
+            disk.put(&path("9.codex"), &bytes);
         } else {
             disk.put(&path("9.codex"), b"damaged");
         }
         put_log(&disk, 10, records);
-        let mut app = App { refuse_loads: 1, ..App::default() };
-        let recovered = restore(&open(&disk), &settings(), &mut app).unwrap().recovered;
+        let recovered = restore(&open(&disk), &settings(), &mut App::default()).unwrap().recovered;
         (recovered.promised, recovered.relearn)
     };
     let records = [vote(10, 4), change(11), decision(11, 4)];

@@ -17,6 +17,7 @@ fn used(disk: &MemDisk) -> Directory {
     let identity = Identity::new(id, member("1"), Ipv4Addr::LOCALHOST, 20_001, 20_002);
     let mut record = Lineage { set: SET, forks: Vec::new() }.record(identity);
     record.members.push(MemberRecord { member: member("2"), generation: 3, held: Decree(9), incarnation: 1 });
+    record.past.highest_ballot = Some(1);
     directory.write_record(&record).unwrap();
     directory.keep_progress(&progress(9)).unwrap();
     directory
@@ -34,20 +35,32 @@ fn kept(disk: &MemDisk, directory: &Directory) -> (Option<SetId>, usize, u64) {
     (record.identity.claim.settled, record.members.len(), directory.progress().unwrap().chosen.0)
 }
 
-fn run_other_program(disk: &MemDisk, directory: &Directory) {
-    directory.start_as_legacy().unwrap();
-    put_log(disk, 0, &votes(0..=9));
-    disk.set_modified(&path("0.log"), Duration::from_secs(1_000_000));
+/// It promises a higher ballot.
+fn run_other_program(disk: &MemDisk) {
+    put_log(disk, 0, &[votes(0..=9), vec![prepare(9, 2)]].concat());
 }
 
-/// `rm Temp/*` leaves the directory there.
+/// A script has emptied `Temp`, and a copy has given the logs new times.
 #[test]
-fn a_missing_file_alone_does_not_void_the_identity() {
+fn neither_temp_nor_times_void_anything() {
     let disk = disk();
     let directory = used(&disk);
-    directory.start_as_legacy().unwrap();
-    assert_eq!(directory.take_over().unwrap(), [Takeover::EarlierRelease]);
-    assert_eq!(kept(&disk, &directory), (Some(SET), 0, 9));
+    disk.create_dir(&root().join(TEMP_DIRECTORY).join(SIGN_DIRECTORY)).unwrap();
+    put_log(&disk, 0, &votes(0..=5));
+    disk.set_modified(&path("0.log"), Duration::from_secs(1_000_000));
+    assert_eq!((directory.take_over().unwrap(), kept(&disk, &directory)), (vec![], (Some(SET), 1, 9)));
+}
+
+/// A start from a copied checkpoint logs the ballot of that, and may crash before it has noted it.
+#[test]
+fn the_ballot_of_a_copied_checkpoint_is_not_foreign() {
+    let disk = disk();
+    let directory = used(&disk);
+    let Record::Vote(next) = vote(21, 5) else { panic!("a vote") };
+    save(&directory, NewCheckpoint { member: member("2"), ..new_checkpoint(20, next, ballot(5)) }, b"state")
+        .unwrap();
+    put_log(&disk, 21, &[vote(21, 5)]);
+    assert_eq!(directory.take_over().unwrap(), []);
 }
 
 /// Its log is whole, but it waits for a majority that may be gone [V7-45].
@@ -81,7 +94,7 @@ fn a_legacy_program_is_noticed_once() {
     drop(used(&disk));
     let directory = open(&disk);
     assert_eq!((directory.take_over().unwrap(), kept(&disk, &directory)), (vec![], (Some(SET), 1, 9)));
-    run_other_program(&disk, &directory);
+    run_other_program(&disk);
     assert_eq!(
         (directory.take_over().unwrap(), kept(&disk, &directory)),
         (vec![Takeover::Legacy], (None, 0, 0))
@@ -94,11 +107,22 @@ fn a_legacy_program_is_noticed_once() {
 fn an_earlier_release_keeps_identity_and_progress() {
     let disk = disk();
     let directory = used(&disk);
-    run_other_program(&disk, &directory);
-    disk.set_modified(&path(PROGRESS_FILE), Duration::ZERO);
+    run_other_program(&disk);
     disk.open(&path(PROGRESS_FILE), OpenMode::Write).unwrap().write_at(0, &progress(12).encode()).unwrap();
     assert_eq!(directory.take_over().unwrap(), [Takeover::EarlierRelease]);
     assert_eq!(kept(&disk, &directory), (Some(SET), 0, 12));
+}
+
+/// It has kept the generations up, but not the highest ballot.
+#[test]
+fn the_last_release_is_no_legacy_program() {
+    let disk = disk();
+    let directory = used(&disk);
+    run_other_program(&disk);
+    let bytes = progress(12).encode();
+    let file = disk.open(&path(PROGRESS_FILE), OpenMode::Write).unwrap();
+    file.write_at(0, &[&bytes[..], &bytes[Progress::SIZE - 8..]].concat()).unwrap();
+    assert_eq!((directory.take_over().unwrap(), kept(&disk, &directory)), (vec![], (Some(SET), 1, 12)));
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub(super) struct Cut {
     pub(super) position: CommandPosition,
     /// The application's cookie in the last change of members before it.
     pub(super) cookie: Option<Bytes>,
+    /// The number of requests that were left out only because the logs do not prove them to be chosen.
+    pub(super) unproved: u64,
 }
 
 const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
@@ -65,7 +67,7 @@ impl LogsAfter {
     /// The reason why the logs do not lead from the backup to the cut. What `keep` has got must not be used then.
     pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
         let limit = self.last_needed(until)?;
-        let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None };
+        let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
         let (mut time, mut is_too_late, mut last_count) = (self.time.unwrap_or(0), false, 0);
         let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
             if self.time.is_some() {
@@ -98,7 +100,10 @@ impl LogsAfter {
             }
             Until::Time(_) if time == 0 && end.problem.is_none() => Err(NO_TIME.to_owned()),
             Until::Time(_) if !is_too_late => Err(self.too_short(&end)),
-            Until::End => self.require_whole(&end).map(|()| cut),
+            Until::End => {
+                let unproved = end.unproved.iter().map(|vote| u64::from(vote.request_count())).sum();
+                self.require_whole(&end).map(|()| Cut { unproved, ..cut })
+            }
             Until::Position(_) | Until::Time(_) => Ok(cut),
         }
     }

@@ -129,6 +129,13 @@ impl RestorePoint {
         self.cut.position
     }
 
+    /// The number of requests at the end of the logs that are left out, although no cut was asked for. The logs do not prove that they
+    /// are chosen, but they may have been acknowledged.
+    #[must_use]
+    pub const fn unproved_requests(&self) -> u64 {
+        self.cut.unproved
+    }
+
     /// The set that has written the logs, if their directory says so.
     #[must_use]
     pub fn source_set(&self) -> Option<SetId> {

@@ -8,13 +8,18 @@ use std::sync::Arc;
 use super::without_history;
 use crate::format::{Repair, Repairs};
 use crate::types::{CommandPosition, MemberId};
-use crate::{Directory, Disk, Listing, read_execution, read_repairs};
+use crate::{Directory, DirectoryError, Disk, Listing, LockError, read_execution, read_repairs};
 
 fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<(Directory, Repairs)> {
     if let Some(why) = without_history(&**disk, path) {
         return Err(io::Error::other(why));
     }
-    let directory = Directory::open(Arc::clone(disk), path).map_err(io::Error::other)?;
+    let directory = Directory::open(Arc::clone(disk), path).map_err(|error| match error {
+        DirectoryError::Lock(held @ LockError::Held { .. }) => {
+            io::Error::new(io::ErrorKind::ResourceBusy, held)
+        }
+        error => io::Error::other(error),
+    })?;
     Ok((directory, read_repairs(&**disk, path)?))
 }
 

@@ -181,7 +181,7 @@ impl<C: Consensus> ReplicaNode<C> {
             self.find_present(now, environment);
             self.watch_clocks(now);
             self.watch_versions();
-            restart = self.watch_repairs(now, is_due, actions);
+            restart = self.watch_repairs(now, is_due);
             self.send_reports(now, is_due, actions);
         }
         self.submit_own_requests(now);
@@ -254,7 +254,6 @@ impl<C: Consensus> ReplicaNode<C> {
             .lock()
             .filter(|clock| !clock.is_hearsay)
             .map_or(0, |clock| clock.reached(own, now).0);
-        report.skips.clone_from(&shared.repairs.lock().skips);
         report.waits_to_skip = self.awaited_skip().map(|(position, _)| position);
         let (applied, stopped_for) =
             (shared.applied.lock(), identity.and_then(|identity| Some(identity.differs()?.0)));

@@ -2,24 +2,35 @@
 //!
 //! Both begin alike. The replica restarts without the state of its application, follows the log, and copies a state when one can be
 //! had. No state can be had if the same command ends every member. Then each of them says that it waits, which shows that it has not
-//! applied the command. When all have said so, they skip it.
+//! applied the command. When all have said so, they elect a primary without a state, which proposes the skip as a log entry. Only that
+//! entry, once it is committed, lets a member skip the command.
 
 use std::mem;
 
 use super::Service;
-use crate::engine::{Consensus, Event, StopReason};
+use crate::engine::{Apply, Command, Consensus, Event, Request, RequestToken, StopReason};
 use crate::format::{Repair, Repairs, Subject};
 use crate::node::{Action, Mark, ReplicaNode};
+use crate::replicated::Kind;
+use crate::shared::{Cookie, Grouping};
 use crate::start::Started;
 use crate::types::{CommandPosition, Decree, Instant, MemberId, RareBranch};
+use crate::wire::Vote;
 
 #[derive(Debug)]
 pub(super) struct Repairing {
     /// The contents of the file.
     written: Repairs,
-    /// The checkpoint and the newest vote at the start.
+    /// The checkpoint at the start.
     checkpoint: Decree,
-    accepted: Decree,
+    /// The engine was told that it counts without a state, and whether it leads so.
+    counts: bool,
+    leads: bool,
+    has_proposed: bool,
+    /// The execution was told to stay behind a transfer.
+    reads_ahead: bool,
+    /// The last skip after which this replica has asked for a checkpoint.
+    asked_after: Decree,
     /// An operator has given another order.
     has_order: bool,
 }
@@ -29,13 +40,21 @@ impl Repairing {
         Repairing {
             written: started.repairs.clone(),
             checkpoint: started.recovered.checkpoint.map_or(Decree::ZERO, |info| info.decree),
-            accepted: started.recovered.accepted.decree(),
+            counts: false,
+            leads: false,
+            has_proposed: false,
+            reads_ahead: false,
+            asked_after: Decree::ZERO,
             has_order: false,
         }
     }
 }
 
 impl Service {
+    pub(in crate::node) const fn leads_untold(&self) -> bool {
+        self.repairing.leads
+    }
+
     /// The small files of the directory may have been deleted.
     pub(in crate::node) fn forget_written_repairs(&mut self) {
         self.repairing.written = Repairs::default();
@@ -69,7 +88,10 @@ impl<C: Consensus> ReplicaNode<C> {
         let (service, own) = (&self.service, self.settings.engine.member);
         let waits =
             |member| service.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
-        let is_gone = |member| without.contains(&member) && !service.connected.contains(&member);
+        // An order never overrules a majority, which may have applied the command.
+        let is_majority = self.summaries.members.has_majority(|member| member == own || waits(member));
+        let is_gone =
+            |member| is_majority && without.contains(&member) && !service.connected.contains(&member);
         let members = self.summaries.members.nodes.iter().map(|node| node.id);
         Some((
             position,
@@ -95,33 +117,102 @@ impl<C: Consensus> ReplicaNode<C> {
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
             )),
+            _ if self.state.progress.lacks_state() => Some(format!(
+                "it waits for the state of another member: {}",
+                self.state.service.refusal.get()?
+            )),
             _ => None,
         }
     }
 
+    /// Takes a committed vote before the application gets any of its turn.
+    pub(in crate::node) fn read_ahead(&mut self, vote: &Vote) {
+        if self.state.service.note_skips(vote) {
+            // The file has it before the log proves it, so no replay meets the command without it.
+            self.store_repairs();
+            (self.service.has_news, self.wants_links) = (true, true);
+        }
+    }
+
+    /// A member that has missed a skip fetches that soon after the command.
+    pub(in crate::node) fn hold_execution(&mut self, actions: &mut Vec<Action>) {
+        let is_fetching = self.state.service.is_on() && self.core.is_fetching();
+        if mem::replace(&mut self.service.repairing.reads_ahead, is_fetching) != is_fetching {
+            self.state.order.lock().set_reading_ahead(is_fetching);
+            actions.push(Action::Apply(Vec::new()));
+        }
+    }
+
+    /// Takes what the engine has for the application in a term without a state. Such a primary only proposes the skip.
+    /// Returns whether the application must not get it.
+    pub(in crate::node) fn leads_without_state(&mut self, apply: &mut Apply) -> bool {
+        match apply {
+            Apply::Status { is_primary: true }
+                if self.service.repairing.counts && self.state.progress.lacks_state() =>
+            {
+                (self.service.repairing.leads, self.service.repairing.has_proposed) = (true, false);
+                (self.service.has_news, self.wants_links) = (true, true);
+                // That is all that a promotion means for the execution.
+                *apply = Apply::Hold(false);
+                false
+            }
+            Apply::Status { is_primary: false } => mem::take(&mut self.service.repairing.leads),
+            Apply::PrimaryRecovered => self.service.repairing.leads,
+            // That request has not passed the admission.
+            Apply::Execute { vote, tokens, .. }
+                if self.service.repairing.leads
+                    && vote.request_slices().any(|request| Kind::skip_in(request).is_some()) =>
+            {
+                tokens.clear();
+                false
+            }
+            _ => false,
+        }
+    }
+
+    fn store_repairs(&mut self) {
+        let repairs = self.state.service.repairs.lock();
+        if *repairs != self.service.repairing.written {
+            self.service.repairing.written = repairs.clone();
+            self.marks.order(Mark::Repairs(repairs.clone()));
+        }
+    }
+
     /// The command that all members wait to skip.
-    fn agreed_skip(&self) -> Option<CommandPosition> {
+    pub(in crate::node) fn agreed_skip(&self) -> Option<CommandPosition> {
         let (position, missing) = self.awaited_skip()?;
         (missing.is_empty() && self.summaries.members.contains(self.settings.engine.member))
             .then_some(position)
     }
 
     /// Returns the reason if the replica has to restart.
-    pub(super) fn watch_repairs(
-        &mut self,
-        now: Instant,
-        is_due: bool,
-        actions: &mut Vec<Action>,
-    ) -> Option<StopReason> {
-        let (agreed, mut restarts) = (self.agreed_skip(), mem::take(&mut self.service.repairing.has_order));
-        let (state, repairing) = (&self.state, &mut self.service.repairing);
-        let (lacks_state, finished) = (state.progress.lacks_state(), state.progress.finished());
-        if !lacks_state && finished >= repairing.accepted {
-            state.service.breadcrumb.lock().end_start(finished);
+    pub(super) fn watch_repairs(&mut self, now: Instant, is_due: bool) -> Option<StopReason> {
+        if let Some(position) = self.agreed_skip().filter(|_| self.service.repairing.leads)
+            && !mem::replace(&mut self.service.repairing.has_proposed, true)
+        {
+            let (payload, token) = (Kind::Skip(position).bare(None), RequestToken(Cookie::NONE.0));
+            let request = Request { payload, token, exclusive: true, last_decree: false };
+            self.events.push(Event::Command(Command::Replicate(vec![request])));
         }
+        let (waits, mut restarts) =
+            (self.awaited_skip().is_some(), mem::take(&mut self.service.repairing.has_order));
+        let (state, repairing) = (&self.state, &mut self.service.repairing);
+        let lacks_state = state.progress.lacks_state();
+        // Its vote may be needed for the skip, or for another member to learn that the command is committed.
+        if waits && !mem::replace(&mut repairing.counts, true) {
+            self.events.insert(0, Event::CountsWithoutState);
+        }
+        // A state has arrived in a term of which the application knows nothing.
+        restarts |= repairing.leads && !lacks_state;
         let mut repairs = state.service.repairs.lock();
-        let told = self.service.heard.values().flat_map(|heard| &heard.report.skips).copied();
-        repairs.add_skips(&told.chain(agreed).collect::<Vec<_>>());
+        // A member that joins from a later checkpoint never meets the command.
+        let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
+        if skipped > repairing.asked_after.max(self.files.current_checkpoint().unwrap_or_default())
+            && state.admission.is_open()
+            && state.admission.submit(Kind::Checkpoint.bare(None), Cookie::NONE, Grouping::Batched).is_ok()
+        {
+            repairing.asked_after = skipped;
+        }
         match repairs.pending {
             Some(Repair::Skip { position, .. }) if lacks_state && repairs.skips.contains(&position) => {
                 tracing::warn!("the members have agreed to skip the command at position {position}");
@@ -143,11 +234,8 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             _ => {}
         }
-        if *repairs != repairing.written {
-            repairing.written = repairs.clone();
-            actions.push(Action::Mark(Mark::Repairs(repairs.clone())));
-        }
         drop(repairs);
+        self.store_repairs();
         if let Some(waits_for) = self.awaited_repair().filter(|_| is_due && !restarts) {
             self.reports.tell_repair(now, &waits_for);
         }

@@ -75,7 +75,6 @@ impl Admission {
     pub(in crate::engine) fn note_introduction(&mut self, cx: &Context, run: u64, configuration: u32) {
         if let Some(loss) = self.loss.as_mut().filter(|_| run == cx.run && configuration > 0) {
             loss.known_from.get_or_insert(configuration);
-            loss.is_marked = true;
         }
     }
 

@@ -253,6 +253,13 @@ impl SetIdentity {
         self.agreement.stored(now, self.announcement.claim);
     }
 
+    /// The directory belongs to no set any more. [`enter`](Self::enter) must follow.
+    pub fn leave(&mut self) {
+        self.announcement.claim = SetClaim::default();
+        self.agreement = Agreement::new(self.member, self.announcement.claim, self.announcement.incarnation);
+        self.strangers.work();
+    }
+
     /// The engine works in this configuration from here on.
     pub fn enter(&mut self, configuration: &Configuration) {
         let others = configuration.members.nodes.iter().filter(|node| node.id != self.member);

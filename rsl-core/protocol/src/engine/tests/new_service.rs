@@ -48,8 +48,9 @@ fn forward(cluster: &mut Cluster, member: u64, token: u64, payload: &'static str
     notice(cluster, member, Event::Forward(vec![write]));
 }
 
+/// Each member writes one empty vote, which proves the last request to a restore from its logs [V7-32].
 #[test]
-fn an_idle_set_writes_nothing_and_is_ready() {
+fn an_idle_set_writes_one_vote_and_is_ready() {
     let (mut cluster, primary) = fast(None);
     cluster.replicas.get_mut(&primary).unwrap().replicate(1, "last");
     let decree = cluster.replicas[&primary].engine.status().accepted.decree;
@@ -58,8 +59,10 @@ fn an_idle_set_writes_nothing_and_is_ready() {
     let records =
         |cluster: &Cluster| cluster.replicas.values().map(|replica| replica.log.len()).sum::<usize>();
     let before = records(&cluster);
-    cluster.run(60 * SECOND);
-    assert_eq!(records(&cluster), before);
+    for _ in 0..2 {
+        cluster.run(30 * SECOND);
+        assert_eq!(records(&cluster), before + 3);
+    }
     assert!(cluster.replicas.values().all(|replica| replica.engine.unready(replica.now).is_none()));
 }
 

@@ -115,7 +115,7 @@ fn what_was_acknowledged_survives_an_emptied_member() {
 fn a_returning_member_remembers_that_it_returns() {
     let (set, held) = (configuration(1..=3), at(3, 2, 2));
     let mut member = replica(1, empty(&set));
-    assert_eq!(member.engine.return_mark(), None, "it has written nothing yet");
+    assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(0)), "it notes its doubt at once");
     member.receive(2, status_response(held, Position::default(), 2, 0));
     let Some(Effect::Fetch { fetch, .. }) = member.fetches.pop_front() else { panic!("nothing is fetched") };
     let records = (0..=3).map(|decree| Record::Vote(vote(at(decree, 2, 2), 2, "kept"))).collect();

@@ -61,6 +61,21 @@ fn a_damaged_mark_is_named_and_repaired() {
 }
 
 #[test]
+fn files_that_were_set_aside_before_stay() {
+    let disk = after_power_failure();
+    let names = ["1/journal.dat", "journal/1.journal"];
+    for name in names {
+        flip(&disk, name);
+        disk.put(&path(&format!("{name}.unreachable")), b"earlier");
+    }
+    assert_eq!(open_member(&disk, "1", Some(3)), Ok(true));
+    for name in names {
+        assert_eq!(disk.get(&path(&format!("{name}.unreachable"))).unwrap(), b"earlier");
+        assert!(disk.get(&path(&format!("{name}.2.unreachable"))).is_some());
+    }
+}
+
+#[test]
 fn a_repair_can_be_interrupted_anywhere() {
     for name in ["journal/1.journal", "journal/2.journal", "1/journal.dat"] {
         let damaged = after_power_failure();

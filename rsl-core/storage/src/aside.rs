@@ -1,0 +1,95 @@
+//! What a start takes out of a log or a journal is kept in files of its own. None of them is ever overwritten or deleted [HARD-374].
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::directory::Directory;
+use super::disk::{Disk, DiskFile, OpenMode};
+use super::rewrite::with_suffix;
+use crate::format::{LogEnd, Tail, read_exact_at};
+
+/// The end of the name of a file that was set aside.
+pub(super) const SET_ASIDE: &str = ".unreachable";
+/// The number of bytes that are copied at a time.
+const PIECE: u64 = 1 << 20;
+
+/// The first name for this file, or a part of it, that is free: `N.log.unreachable`, then `N.log.2.unreachable` and so on.
+fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
+    let mut path = with_suffix(file, SET_ASIDE);
+    for number in 2u64.. {
+        match disk.open(&path, OpenMode::Read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+            found => drop(found?),
+        }
+        path = with_suffix(file, &format!(".{number}{SET_ASIDE}"));
+    }
+    Ok(path)
+}
+
+/// Sets a whole file aside. That is durable after a sync of its directory.
+pub(super) fn set_aside(disk: &dyn Disk, file: &Path) -> io::Result<()> {
+    disk.rename(file, &unused_name(disk, file)?)
+}
+
+impl Directory {
+    /// Sets a damaged log aside, and puts the part before the damage in its place. After a crash between the two renames the log is
+    /// missing. That is safe, because the directory says that the replica has to learn from all others.
+    pub(super) fn replace_damaged(&self, log: &Path, length: u64) -> io::Result<()> {
+        let new = self.copy_to_temp(&*self.disk.open(log, OpenMode::Read)?, 0, length)?;
+        set_aside(&*self.disk, log)?;
+        self.disk.rename(&new, log)?;
+        self.disk.sync_dir(self.path())
+    }
+
+    /// Copies what follows the last record of a log, before the start cuts that off. `has_records`: complete ones are in there.
+    pub(super) fn keep_tail(&self, log: &Path, end: &LogEnd, has_records: bool) -> io::Result<()> {
+        if matches!(end.tail, Tail::Clean | Tail::Zeros) {
+            return Ok(());
+        }
+        let keep = || {
+            let from = self.disk.open(log, OpenMode::Read)?;
+            let copy = self.copy_to_temp(&*from, end.offset, end_of_data(&*from, end.offset)?)?;
+            self.disk.rename(&copy, &unused_name(&*self.disk, log)?)?;
+            self.disk.sync_dir(self.path())
+        };
+        match keep() {
+            // A write that a full disk has torn was never acknowledged, and must not keep the replica from starting.
+            Err(error)
+                if error.kind() == io::ErrorKind::StorageFull
+                    && !has_records
+                    && !matches!(end.tail, Tail::Damaged(_)) =>
+            {
+                tracing::warn!(path = %log.display(), "the disk is full, so the torn end of the log is not kept");
+                Ok(())
+            }
+            kept => kept,
+        }
+    }
+
+    fn copy_to_temp(&self, from: &dyn DiskFile, start: u64, end: u64) -> io::Result<PathBuf> {
+        let (path, to) = self.new_temp()?;
+        let mut offset = start;
+        while offset < end {
+            let piece = read_piece(from, offset, end)?;
+            to.write_at(offset - start, &piece)?;
+            offset += PIECE;
+        }
+        to.sync().map(|()| path)
+    }
+}
+
+fn read_piece(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Vec<u8>> {
+    let mut piece = vec![0; usize::try_from((end - offset).min(PIECE)).unwrap_or_default()];
+    read_exact_at(file, offset, &mut piece).map(|()| piece)
+}
+
+/// The end of the last page after `start` that is not blank. A log may have megabytes of zeroes ahead.
+fn end_of_data(file: &dyn DiskFile, start: u64) -> io::Result<u64> {
+    let (size, mut offset, mut end) = (file.size()?, start, start);
+    while offset < size {
+        let last = read_piece(file, offset, size)?.iter().rposition(|byte| *byte != 0);
+        end = last.map_or(end, |last| (offset + last as u64 + 1).next_multiple_of(crate::format::PAGE));
+        offset += PIECE;
+    }
+    Ok(end.min(size))
+}

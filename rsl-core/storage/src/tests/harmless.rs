@@ -1,0 +1,48 @@
+//! A start keeps what it takes out of the log, and changes nothing for a checkpoint that the application refuses [HARD-374].
+
+use super::*;
+
+fn contents(disk: &MemDisk) -> Vec<(String, Option<Vec<u8>>)> {
+    names(disk).into_iter().map(|name| (name.clone(), disk.get(&path(&name)))).collect()
+}
+
+#[test]
+fn each_tail_that_is_cut_off_gets_a_file_of_its_own() {
+    let (disk, sound) = (disk(), log(&votes(0..=2)));
+    let tails = [1, 2].map(|id| log(&[big_vote(3, id, 2000)])[..1024].to_vec());
+    for tail in &tails {
+        disk.put(&log_name(0), &[&sound[..], tail].concat());
+        drop(start(&disk).0.unwrap());
+        assert_eq!(disk.get(&log_name(0)).unwrap(), sound);
+    }
+    let kept = ["0.log.unreachable", "0.log.2.unreachable"].map(|name| disk.get(&path(name)).unwrap());
+    assert_eq!(kept, tails);
+}
+
+#[test]
+fn zeroes_are_not_kept() {
+    let disk = disk();
+    disk.put(&log_name(0), &[log(&votes(0..=2)), vec![0; 4096]].concat());
+    drop(start(&disk).0.unwrap());
+    assert!(!names(&disk).iter().any(|name| name.ends_with("unreachable")));
+}
+
+/// Checkpoint 9 was copied from another member, so the logs do not lead to it.
+#[test]
+fn a_refused_checkpoint_changes_no_file() {
+    for refuse_loads in [1, 2] {
+        let disk = disk();
+        put_checkpoint(&disk, 1);
+        put_log(&disk, 0, &votes(0..=2));
+        put_checkpoint(&disk, 9);
+        put_log(&disk, 10, &votes(10..=12));
+        drop(open(&disk));
+        let before = contents(&disk);
+        let error = restore_or_repair(&open(&disk), &settings(), &mut App { refuse_loads, ..App::default() })
+            .unwrap_err();
+        assert!(matches!(*error.reason, RestoreReason::Refused { .. }), "{error}");
+        assert_eq!((error.path, contents(&disk)), (path("9.codex"), before));
+        let recovered = start(&disk).0.unwrap().recovered;
+        assert_eq!((recovered.executed, recovered.relearn), (Decree(11), None));
+    }
+}
