@@ -1,4 +1,4 @@
-//! Any bytes as `progress.dat`, `promise.dat` and `identity.dat`, as the name of a file, and as the pointer to a store in a
+//! Any bytes as each of our small files, as the name of a file, and as the pointer to a store in a
 //! checkpoint: what is read can be written and reads as the same, and damage is noticed.
 
 #![no_main]
@@ -10,7 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::{FileName, Identity, LegacyName, Progress, Promise, copy_mark, parse_copy_mark};
+use rsl_core::format::{
+    DirectoryRecord, ExecutionNote, FileName, Identity, JournalMark, LegacyName, Progress, Promise, Repairs,
+    copy_mark, parse_copy_mark,
+};
 use rsl_core::storage::{
     CheckpointReader, CheckpointWriter, Directory, MemDisk, NewCheckpoint, StoredPosition,
 };
@@ -23,7 +26,13 @@ fuzz_target!(|data: &[u8]| {
         check_file(&file, Progress::decode, Progress::encode);
         check_file(&file, |bytes| Promise::decode(bytes).ok(), Promise::encode);
         check_file(&file, |bytes| Identity::decode(bytes).ok(), Identity::encode);
+        check_file(&file, |bytes| DirectoryRecord::decode(bytes).ok(), DirectoryRecord::encode);
+        check_file(&file, |bytes| JournalMark::decode(bytes).ok(), JournalMark::encode);
+        check_file(&file, Repairs::decode, Repairs::encode);
     }
+    // This file has no checksum.
+    let note = ExecutionNote::parse(&String::from_utf8_lossy(data));
+    assert_eq!(ExecutionNote::parse(&note.encode()), note);
     if let Ok(name) = str::from_utf8(data) {
         check_name(name);
     }

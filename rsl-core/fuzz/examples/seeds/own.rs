@@ -3,7 +3,9 @@
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
-use rsl_core::format::{Identity, Progress, Promise};
+use rsl_core::format::{
+    ExecutionNote, FileNote, Identity, JournalBlock, JournalKey, JournalMark, Progress, Promise, Repairs,
+};
 use rsl_core::node::files::send_state;
 use rsl_core::node::replicated::{Clients, Kind, RequestId, Time};
 use rsl_core::storage::StoredPosition;
@@ -23,12 +25,13 @@ const IP: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const DIRECTORY: DirectoryId = DirectoryId::from_bytes([1; 16]).expect("it is not zero");
 
 /// Each target with its seeds.
-pub fn all() -> Result<[(&'static str, Seeds); 6]> {
+pub fn all() -> Result<[(&'static str, Seeds); 7]> {
     Ok([
         ("named", [named(ProtocolVersion::V3)?, named(ProtocolVersion::V6)?].concat()),
         ("admin", admin()?),
         ("state_transfer", state_transfer()?),
         ("side_files", side_files()?),
+        ("journal", journal()),
         ("replicated", replicated()?),
         ("settings", settings()),
     ])
@@ -113,13 +116,29 @@ fn state_transfer() -> Result<Seeds> {
 fn side_files() -> Result<Seeds> {
     let promise = Promise { relearn: Some(Promise::all_lost(1)), ..Promise::default() };
     let identity = Identity::new(DIRECTORY, MemberId::from_number(1), IP, 1, 2);
+    let mark = JournalMark { key: JournalKey([1; 16]), since: 1, journal: "../journal".to_owned() };
+    let mut repairs = Repairs::default();
+    repairs.add_skips(&["17.3".parse()?]);
     let mut seeds =
-        [Progress::default().encode(), promise.encode(), identity.encode()].map(unsealed).to_vec();
+        [Progress::default().encode(), promise.encode(), identity.encode(), mark.encode(), repairs.encode()]
+            .map(unsealed)
+            .to_vec();
+    seeds.push(ExecutionNote::default().encode().into_bytes());
     seeds.extend(["12.log", "12.codex", "12.copied"].map(Vec::from));
     let mut pointer = Vec::new();
     StoredPosition::default().write_pointer(Decree(1), &mut pointer)?;
     seeds.push(pointer);
     Ok(seeds)
+}
+
+fn journal() -> Seeds {
+    let file = |number| {
+        let (mut first, mut second) = (JournalBlock::default(), JournalBlock::default());
+        first.note(FileNote::Size(1024));
+        second.add(JournalKey([1; 16]), Decree(0), 0, &[7; 100]);
+        [first.finish(number), second.finish(number)].concat()
+    };
+    vec![file(1), file(1 << 32 | 1)]
 }
 
 fn replicated() -> Result<Seeds> {
