@@ -1263,17 +1263,22 @@ public:
         });
     }
 
-    // Adds a member that was started with the setting address, and completes when it is up to date. Only the leader can do this.
+    // Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
+    // the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.
+    Call<void> set_members(const std::string& members) const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_set_members(handle(), detail::c_text(members), done, ctx); });
+    }
+    // Adds a member that was started with the setting address, and completes when it is up to date.
     Call<void> add_member(const std::string& id, const std::string& address, bool is_voting = true) const {
         return begin([&](auto done, void* ctx) {
             return rsl_replica_add_member(handle(), detail::c_text(id), detail::c_text(address), is_voting, done, ctx);
         });
     }
-    // Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.
+    // Gives a member its vote, as soon as it is up to date.
     Call<void> promote_member(const std::string& id) const {
         return begin([&](auto done, void* ctx) { return rsl_replica_promote_member(handle(), detail::c_text(id), done, ctx); });
     }
-    // Removes another member. Only the leader can do this.
+    // Removes a member. A leader hands over first.
     Call<void> remove_member(const std::string& id) const {
         return begin([&](auto done, void* ctx) { return rsl_replica_remove_member(handle(), detail::c_text(id), done, ctx); });
     }

@@ -398,8 +398,16 @@ rsl_status RSL_CALL rsl_replica_ended(const struct rsl_replica *replica,
                                       rsl_done_fn done,
                                       void *ctx);
 
+// Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
+// the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.
+// Since 1.14.
+rsl_status RSL_CALL rsl_replica_set_members(const struct rsl_replica *replica,
+                                            const char *members,
+                                            rsl_done_fn done,
+                                            void *ctx);
+
 // Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it gets its
-// vote then. Only the leader can do this. Another call continues where one has ended.
+// vote then. Another call continues where one has ended.
 rsl_status RSL_CALL rsl_replica_add_member(const struct rsl_replica *replica,
                                            const char *id,
                                            const char *address,
@@ -407,13 +415,13 @@ rsl_status RSL_CALL rsl_replica_add_member(const struct rsl_replica *replica,
                                            rsl_done_fn done,
                                            void *ctx);
 
-// Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.
+// Gives a member its vote, as soon as it is up to date.
 rsl_status RSL_CALL rsl_replica_promote_member(const struct rsl_replica *replica,
                                                const char *id,
                                                rsl_done_fn done,
                                                void *ctx);
 
-// Removes another member. Only the leader can do this.
+// Removes a member. A leader hands over first.
 rsl_status RSL_CALL rsl_replica_remove_member(const struct rsl_replica *replica,
                                               const char *id,
                                               rsl_done_fn done,

@@ -105,10 +105,10 @@ fn a_primary_with_voting_peers_does_not_save_unasked() {
     std::fs::rename(&socket, &hidden).unwrap();
     let new = format!("3@{}", set.address(2));
     assert!(set.refused(&["checkpoint"], &[]).contains("on the machine of a secondary"));
-    assert!(set.refused(&["member", "add"], &[&new]).contains("on the machine of a secondary"));
     assert!(!dirs.iter().any(has_checkpoint));
-    std::fs::rename(&hidden, &socket).unwrap();
     set.done(&["member", "add"], &[&new]);
+    std::fs::rename(&hidden, &socket).unwrap();
+    assert_eq!(set.cluster.status(primary).unwrap()["saves"], 0);
     assert!(dirs.iter().all(has_checkpoint), "the secondary has saved, and the primary has copied");
     let primary = set.done(&["member", "list"], &[])["primary"].clone();
     assert_eq!(set.done(&["checkpoint"], &["--on", primary.as_str().unwrap()])["member"], primary);

@@ -186,7 +186,7 @@ fn a_directory_with_its_highest_ballot_opens() {
     assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
     assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
-    assert!(ballot() > before);
+    until_ok(|| if ballot() > before { Ok(()) } else { Err("the ballot of its election is not noted") });
 }
 
 /// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without that member.

@@ -406,6 +406,7 @@ fn a_rollout_never_takes_a_second_member() {
             'get pods'*) for pod in store-?; do echo "$pod $(cat "$pod")"; done ;;
             exec*) [[ ! -e lagging ]] ;;
             'create --raw'*) pod=$(basename "$(dirname "$3")"); cat >/dev/null; echo -n "$pod " >>evicted; echo "new $STARTS" >"$pod" ;;
+            'delete pod'*) grep -q False "$3" && echo -n "$3 " >>evicted && echo "new $STARTS" >"$3" ;;
             *) exit 2 ;;
         esac"#;
     let rollout = |ready: [&str; 3], starts: &str, is_lagging: bool| {

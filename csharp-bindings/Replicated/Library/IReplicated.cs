@@ -29,15 +29,22 @@ public interface IReplicated : IAsyncDisposable, IDisposable
     Task EndedAsync(CancellationToken cancellationToken = default);
 
     /// <summary>
-    /// Adds a member that was started with the setting Address, and waits until it is up to date. Only the leader can do this. Another
+    /// Makes these the members, and waits until they are. Each is ID@HOST:PORT. New members were started with the setting Address, and
+    /// vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.
+    /// </summary>
+    /// <remarks>It has a body so that a program's own implementation of this interface, such as a test double, needs none.</remarks>
+    Task SetMembersAsync(IEnumerable<string> members, CancellationToken cancellationToken = default) => throw new NotSupportedException();
+
+    /// <summary>
+    /// Adds a member that was started with the setting Address, and waits until it is up to date. Another
     /// call continues where one has ended.
     /// </summary>
     Task AddMemberAsync(string id, string address, bool isVoting = true, CancellationToken cancellationToken = default);
 
-    /// <summary>Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.</summary>
+    /// <summary>Gives a member its vote, as soon as it is up to date.</summary>
     Task PromoteMemberAsync(string id, CancellationToken cancellationToken = default);
 
-    /// <summary>Removes another member. Only the leader can do this.</summary>
+    /// <summary>Removes a member. A leader hands over first.</summary>
     Task RemoveMemberAsync(string id, CancellationToken cancellationToken = default);
 
     /// <summary>

@@ -38,6 +38,11 @@ internal abstract partial class Replica
     public Task ReadyAsync(CancellationToken cancellationToken = default) =>
         Ask(static (handle, context) => Native.rsl_replica_ready(handle, Call.DoneCallback, context), cancellationToken);
 
+    public Task SetMembersAsync(IEnumerable<string> members, CancellationToken cancellationToken = default) =>
+        Ask(
+            (handle, context) => Native.rsl_replica_set_members(handle, Whole(string.Join(',', members)), Call.DoneCallback, context),
+            cancellationToken);
+
     public Task AddMemberAsync(string id, string address, bool isVoting = true, CancellationToken cancellationToken = default) =>
         Ask(
             (handle, context) => Native.rsl_replica_add_member(handle, Whole(id), Whole(address), isVoting ? 1 : 0, Call.DoneCallback, context),

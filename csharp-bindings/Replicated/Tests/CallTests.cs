@@ -195,6 +195,8 @@ static class CallTests
         Equal(5, await second.WriteAsync(1));
         await first.RemoveMemberAsync("2");
         Equal("1", first.Members.Single().Id);
+        await first.SetMembersAsync([$"1@{one.Address}", $"2@{two.Address}"]);
+        Equal(2, first.Members.Count(member => member.IsVoting));
         await Fails(Failure.Failed, () => first.RemoveMemberAsync("7"));
         await Throws<ArgumentException>(() => first.AddMemberAsync("3", "no port"));
         await Throws<ArgumentException>(() => first.RemoveMemberAsync("2\0x"));

@@ -10,7 +10,7 @@ use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
 use rsl_core::types::MemberId;
 use rsl_core::wire::StatusResponse;
-use rsl_core::wire::admin::{Answer, Description, Findings, Request};
+use rsl_core::wire::admin::{Answer, Description, Findings, Request, Wanted};
 
 use crate::ask;
 use crate::text_input::values::address;
@@ -22,8 +22,8 @@ pub(super) const SLOW: Duration = Duration::from_secs(30);
 /// What messages say of a replica that does not describe itself.
 pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
 
-/// What they say of one that has taken a request and closed the connection.
-pub(super) const NO_ANSWER: &str = "has not answered, so the result is not known";
+/// A replica has not answered a request, so it may or may not have carried it out.
+pub(super) struct Unanswered(pub(super) String);
 
 /// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
 pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
@@ -149,10 +149,25 @@ impl Contact {
         self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
     }
 
+    /// The members that its set has and wants. `None` from a release that knows no wishes, which closes the connection.
+    pub(super) fn wanted(&self) -> Option<Wanted> {
+        match self.place.with(|way| admin::ask(way, &Request::Wanted, QUICK)) {
+            Ok((Answer::Wanted(wanted), _)) => Some(*wanted),
+            _ => None,
+        }
+    }
+
+    pub(super) fn ask(&self, request: &Request) -> Result<Answered, Unanswered> {
+        let asked = self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, SLOW));
+        asked.map_err(|error| {
+            Unanswered(format!("member {} has not answered, so the result is not known: {error}", self.id()))
+        })
+    }
+
     /// Sends a request. `None`: it is not the primary.
     pub(super) fn command(&self, request: &Request) -> Result<Option<Answered>, String> {
-        let asked = self.entrance_for(request)?.with(|way| admin::ask(way, request, SLOW));
-        match asked.map_err(|error| format!("member {} {NO_ANSWER}: {error}", self.id()))? {
+        self.entrance_for(request)?;
+        match self.ask(request).map_err(|Unanswered(why)| why)? {
             (Answer::Failed(why), _) => Err(why),
             (Answer::NotPrimary, _) => Ok(None),
             answered => Ok(Some(answered)),

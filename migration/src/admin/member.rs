@@ -4,15 +4,17 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
-use rsl_core::replica::Absence;
+use rsl_core::node::is_same_place;
 use rsl_core::types::{Decree, MemberId, Node};
+use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
-use super::contact::{NO_ANSWER, RUNS_LEGACY};
+use super::contact::{Contact, RUNS_LEGACY};
 use super::relocate::check_move;
 use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
+use super::wish::fulfil;
 use super::{Common, Done, line, member_id};
 use crate::ask::host;
 use crate::host::Member;
@@ -22,9 +24,10 @@ use crate::text_input::values::warn_about;
 const TRANSFER: Duration = Duration::from_secs(15);
 const ASK_AGAIN: Duration = Duration::from_secs(3);
 
-/// List, add, promote, demote, move or remove the members of a running set.
+/// List, set, add, promote, demote, move or remove the members of a running set.
 ///
-/// Changes need the setting `admin` at the primary; see docs/ADMINISTRATION.md. Exit code 0: done; 1: refused, or not known.
+/// Changes need the setting `admin` at any member, and --force needs it at the primary; see docs/ADMINISTRATION.md. Exit code 0: done;
+/// 1: refused, or not known.
 #[derive(Debug, clap::Args)]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
@@ -35,6 +38,20 @@ pub(crate) struct MemberArgs {
 enum Command {
     /// Show the members, whether they vote, and their state. It needs no permission.
     List(Common),
+    /// Make the members of the set those of a list.
+    ///
+    /// Start the new replicas first, without a list of members. They follow without a vote until they have caught up. Then one change
+    /// gives them their votes and removes the members that the list lacks. The set continues by itself if this command ends, or the
+    /// primary fails. Another list replaces this one.
+    Set {
+        #[command(flatten)]
+        common: Common,
+        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that stays as it is.
+        #[arg(value_name = "LIST", value_delimiter = ',', required = true)]
+        members: Vec<String>,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Add a member. It joins without a vote, and gets one when it has caught up.
     ///
     /// Start its replica first, without a list of members. The same command continues one that was interrupted.
@@ -100,24 +117,35 @@ impl MemberArgs {
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::List(common) => common.run("member list", |set| Ok(list(set))),
+            Command::Set { common, members, force: Force { force } } => common.run("member set", |set| {
+                set.primary()?;
+                let nodes =
+                    members.iter().map(|entry| listed(set, entry, force)).collect::<Result<Vec<_>, _>>()?;
+                warn_about(&nodes);
+                change(set, Edit::Set(nodes), force)?;
+                let ids: Vec<String> = set.members.nodes.iter().map(|node| node.id.to_string()).collect();
+                Ok(changed(
+                    set,
+                    format_args!(
+                        "the members are {}; the replicas of former ones can be ended",
+                        ids.join(", ")
+                    ),
+                ))
+            }),
             Command::Add { common, node, non_voting, voting, force: Force { force } } => {
                 common.run("member add", |set| {
-                    let wants_vote = node.is_voting() && !non_voting;
-                    add(set, node.voting(voting), force)?;
+                    let node = node.voting(node.is_voting() && !non_voting);
+                    set.primary()?;
+                    if voting {
+                        add_at_once(set, node.voting(true), force)?;
+                    } else if node.is_voting() || set.members.get(node.id) != Some(&node) {
+                        change(set, Edit::Add(node.clone()), force)?;
+                    }
                     if !force {
                         catch_up(set, node.id)?;
                     }
-                    if wants_vote && !voting {
-                        change(set, Edit::Promote(node.id), force)?;
-                    }
-                    Ok(changed(
-                        set,
-                        format_args!(
-                            "member {} is added{}",
-                            node.id,
-                            if wants_vote { "" } else { " without a vote" }
-                        ),
-                    ))
+                    let how = if node.is_voting() { "" } else { " without a vote" };
+                    Ok(changed(set, format_args!("member {} is added{how}", node.id)))
                 })
             }
             Command::Promote(Change { common, id, force: Force { force } }) => {
@@ -125,9 +153,6 @@ impl MemberArgs {
                     set.primary()?;
                     let id = set.meant(id);
                     if !set.node(id)?.is_voting() {
-                        if !force {
-                            catch_up(set, id)?;
-                        }
                         change(set, Edit::Promote(id), force)?;
                     }
                     Ok(changed(set, format_args!("member {id} votes")))
@@ -135,9 +160,9 @@ impl MemberArgs {
             }
             Command::Demote(Change { common, id, force: Force { force } }) => {
                 common.run("member demote", |set| {
-                    set.primary()?;
+                    let is_open = set.primary()?.wanted().is_some_and(|state| state.wanted.is_some());
                     let id = set.meant(id);
-                    if set.node(id)?.is_voting() {
+                    if set.node(id)?.is_voting() || is_open {
                         change(set, Edit::Demote(id), force)?;
                     }
                     Ok(changed(set, format_args!("member {id} is a non-voting member")))
@@ -169,54 +194,89 @@ impl MemberArgs {
     }
 }
 
-fn add(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
-    let primary = set.primary()?;
-    if !node.is_voting() && set.members.get(node.id) == Some(&node) {
-        return Ok(());
+/// An entry of the list of `rsl member set`.
+fn listed(set: &mut Set, entry: &str, force: bool) -> Result<Node, String> {
+    if !entry.contains('@') {
+        return set.node(set.meant(member_id(entry)?)).cloned();
     }
+    let mut node = new_member(entry).map_err(|why| format!("{:?}: {why}", entry.trim()))?;
+    node.id = set.meant(node.id);
+    if let Some(old) = set.members.get(node.id).filter(|old| !force && !is_same_place(old, &node)).cloned() {
+        let primary = set.primary()?.id();
+        check_move(&old, &node, set.node(primary)?)?;
+    }
+    Ok(node)
+}
+
+/// Makes the members what the edit says. Unless it is forced, waits for the primary of the new members.
+fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
+    let primary = set.primary()?;
+    // It may have ended between the two questions.
+    let takes_wishes = primary.wanted().is_some() || primary.again().is_err();
+    match edit {
+        edit if takes_wishes && !force => {
+            announce(set, &edit);
+            fulfil(set, &edit)?;
+            await_primary(set)
+        }
+        Edit::Set(_) if !takes_wishes => Err(format!(
+            "{}: make another member the primary with `rsl transfer`",
+            Obstacle::EarlierPrimary(primary.id())
+        )),
+        // A forced change, and one at an earlier release, is made as it is.
+        Edit::Add(node) if force && takes_wishes && !set.members.contains(node.id) => {
+            add_at_once(set, node, force)
+        }
+        Edit::Add(node) => {
+            if set.members.get(node.id) != Some(&node.voting(false)) {
+                add_at_once(set, node.voting(false), force)?;
+            }
+            if node.is_voting() { change(set, Edit::Promote(node.id), force) } else { Ok(()) }
+        }
+        Edit::Promote(id) if !force => {
+            catch_up(set, id).and_then(|()| change_at_once(set, Edit::Promote(id), force))
+        }
+        edit => change_at_once(set, edit, force),
+    }
+}
+
+fn add_at_once(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
+    let primary = set.primary()?;
     let lacks_one = primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id);
     // Only the primary knows whether it has the checkpoint of a bootstrap, which is enough.
     let lack = lacks_one.then(|| give_checkpoint(set, &primary).err()).flatten();
     lack.iter().for_each(|why| set.progress(format_args!("no checkpoint was taken: {why}")));
-    change(set, Edit::Add(node), force).map_err(|why| match lack {
-        Some(lack) if why.contains(&Absence::NoCheckpoint.to_string()) => {
-            format!("a new member needs a checkpoint to start from, but {lack}")
-        }
-        _ if why.ends_with("non-voting members") => format!("{why} (--voting adds it with its vote at once)"),
-        _ => why,
+    change_at_once(set, Edit::Add(node), force).map_err(|why| match lack {
+        Some(lack) => format!("{why}; no checkpoint was taken, because {lack}"),
+        None => why,
     })
 }
 
-/// Makes one change. Unless it is forced, waits for the primary of the new members.
-fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
-    let what = match &edit {
+fn change_at_once(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
+    announce(set, &edit);
+    set.command_primary(&Request::Change { edit, force })?;
+    set.survey();
+    if force { Ok(()) } else { await_primary(set) }
+}
+
+fn await_primary(set: &mut Set) -> Result<(), String> {
+    set.any_primary().map(drop).map_err(|why| format!("the change is made, but {why}"))
+}
+
+fn announce(set: &Set, edit: &Edit) {
+    set.progress(match edit {
         Edit::Add(node) => {
             format!("adding member {}{}", node.id, if node.is_voting() { "" } else { " without a vote" })
         }
         Edit::Promote(id) => format!("giving member {id} its vote"),
         Edit::Demote(id) => format!("taking the right to vote from member {id}"),
         Edit::Move(node) => format!("changing the address of member {}", node.id),
-        _ => "removing the member".to_owned(),
-    };
-    set.progress(what);
-    if let Edit::Add(node) | Edit::Move(node) = &edit {
+        Edit::Remove(_) => "removing the member".to_owned(),
+        _ => "changing the members".to_owned(),
+    });
+    if let Edit::Add(node) | Edit::Move(node) = edit {
         let others = set.members.nodes.iter().filter(|other| other.id != node.id);
         warn_about(&others.chain([node]).cloned().collect::<Vec<_>>());
-    }
-    // A release that does not know a request closes the connection.
-    let is_new = matches!(edit, Edit::Demote(_) | Edit::Move(_));
-    set.command_primary(&Request::Change { edit, force }).map_err(|why| {
-        if is_new && why.contains(NO_ANSWER) {
-            format!("{why}; a primary of an earlier release does not know this change")
-        } else {
-            why
-        }
-    })?;
-    set.survey();
-    if force {
-        Ok(())
-    } else {
-        set.any_primary().map(drop).map_err(|why| format!("the change is made, but {why}"))
     }
 }
 
@@ -301,8 +361,20 @@ fn list(set: &mut Set) -> Done {
         members.push(member);
     }
     let primary = primary.map(|said| said.member).or(legacy.map(|(id, _)| id)).map(|id| id.to_string());
-    let fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
-    Done(format!("{table}\nconfiguration {}", set.configuration), fields)
+    let mut fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
+    let mut text = format!("{table}\nconfiguration {}", set.configuration);
+    let mut current =
+        all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
+    let state =
+        current.clone().find(|contact| contact.leads()).or_else(|| current.next()).and_then(Contact::wanted);
+    if let Some((wanted, obstacle)) = state.and_then(|state| state.wanted.zip(state.obstacle)) {
+        let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
+        let names = wanted.nodes.iter().map(name).collect::<Vec<_>>().join(", ");
+        text = format!("{text}\n{}", line(format_args!("wanted members: {names}; waiting: {obstacle}")));
+        (fields["wanted"], fields["waiting"]) =
+            (wanted.nodes.iter().map(entry).collect(), obstacle.to_string().into());
+    }
+    Done(text, fields)
 }
 
 /// Make a named member the primary of a running set.

@@ -11,6 +11,7 @@ mod repair;
 mod restore;
 mod set;
 mod skip;
+mod wish;
 
 use std::process::ExitCode;
 use std::time::Duration;

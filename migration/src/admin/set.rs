@@ -56,7 +56,7 @@ pub(super) struct Set {
     /// The member that has led last.
     led: MemberId,
     pub(super) timeout: Duration,
-    shows_progress: bool,
+    pub(super) shows_progress: bool,
 }
 
 /// What a step waits for, or its result.
@@ -141,10 +141,18 @@ impl Set {
         Some((newest.header.member, newest.header.decree))
     }
 
-    fn learn_from(&mut self, contact: &Contact) {
-        if contact.said.configuration > self.configuration {
-            (self.configuration, self.members) = (contact.said.configuration, contact.said.members.clone());
+    pub(super) const fn named(&self) -> MemberId {
+        self.named.id()
+    }
+
+    pub(super) fn learn(&mut self, configuration: u32, members: &MemberSet) {
+        if configuration > self.configuration {
+            (self.configuration, self.members) = (configuration, members.clone());
         }
+    }
+
+    fn learn_from(&mut self, contact: &Contact) {
+        self.learn(contact.said.configuration, &contact.said.members);
     }
 
     /// What all members say now.

@@ -64,6 +64,16 @@ pub(super) fn advice(history: &History) -> Vec<Advice> {
     for (place, replica) in now.replicas.iter().enumerate() {
         if let Ok(said) = replica {
             lag(history, now, place, said, &mut found);
+            if let Some(why) = &said.unready {
+                // The set does not count on a replica that has been removed.
+                let is_member = history.members.as_ref().is_none_or(|members| {
+                    members.nodes.iter().any(|node| node.id.to_string() == said.member)
+                });
+                found.add(
+                    if is_member { Urgency::Warning } else { Urgency::Note },
+                    format!("{} is not ready: {why}", said.member),
+                );
+            }
         }
     }
     agreement(now, &mut found);
@@ -154,7 +164,7 @@ fn agreement(now: &Sample, found: &mut Found) {
         found.add(Urgency::Alarm, text.to_owned());
     }
     let newest = now.answered().map(|said| said.configuration).max();
-    for said in now.answered().filter(|said| said.role == INACTIVE) {
+    for said in now.answered().filter(|said| said.role == INACTIVE && said.unready.is_none()) {
         found
             .add(Urgency::Note, format!("{} is inactive: it is no member, or knows no members", said.member));
     }

@@ -45,9 +45,11 @@ impl Peers {
         let mut old: BTreeMap<MemberId, (Peer, Host)> =
             old.list.into_iter().zip(old.hosts).map(|known| (known.0.node.id, known)).collect();
         for (place, node) in nodes.iter().enumerate() {
-            let known = old.remove(&node.id).filter(|(peer, _)| peer.node == *node);
-            let (peer, host) =
+            let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
+            let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
+            // A promotion changes only the mark in the host name.
+            peer.node = node.clone();
             self.by_member.entry(peer.node.id).or_insert(place);
             self.by_key.insert(peer.key, place);
             self.by_address.insert((peer.ip(), peer.port(), place));

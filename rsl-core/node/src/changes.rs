@@ -55,7 +55,7 @@ pub enum ChangeRefused {
     /// A member lacks a feature that the set uses.
     #[error("member {0} runs the legacy library or an earlier release, which does not know {1}")]
     EarlierRelease(MemberId, &'static str),
-    /// A member does not answer, and would count a non-voting member if it were a legacy replica or an earlier release.
+    /// A member has never answered, and would count a non-voting member if it were a legacy replica or an earlier release.
     #[error(
         "member {0} does not answer: start or remove it first, because it may not know non-voting members"
     )]
@@ -141,7 +141,8 @@ impl Change {
     ) -> Result<(), ChangeRefused> {
         let Change { number, present, members, check } = self;
         self.check_releases(state, &probes)?;
-        let unknown = of_unknown_release(present, members, &probes).filter(|_| *check > Check::Nothing);
+        let silent: Vec<MemberId> =
+            probes.iter().filter(|(_, answer)| answer.is_none()).map(|(member, _)| *member).collect();
         let absent = introduce(Arc::new(members.clone()), probes);
         if state.configuration.lock().number != *number {
             // The caller has made its list from members that another change has replaced meanwhile.
@@ -155,7 +156,47 @@ impl Change {
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        unknown.map_or(Ok(()), |member| Err(ChangeRefused::UnknownRelease(member)))
+        // A silent member counts as what it has announced last. Those of a set with a non-voting member have been asked before.
+        let is_asked = |member: &MemberId| has_non_voting(present) && present.contains(*member);
+        for member in silent
+            .into_iter()
+            .filter(|member| *check > Check::Nothing && has_non_voting(members) && !is_asked(member))
+        {
+            match state.features.lock().get(&member) {
+                None => return Err(ChangeRefused::UnknownRelease(member)),
+                Some(features) if features & Announcement::OPERATIONS == 0 => {
+                    return Err(ChangeRefused::EarlierRelease(member, "non-voting members"));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`review`](Self::review), for the members that a [wish](crate::Wish) adds or moves. Returns their features.
+    ///
+    /// # Errors
+    /// When one of them does not answer as that member, or could not read the logs.
+    pub fn review_newcomers(
+        &self,
+        state: &NodeState,
+        probes: Vec<Probe>,
+        introduce: impl FnOnce(Arc<MemberSet>, Vec<Probe>) -> Vec<(MemberId, Absence)>,
+    ) -> Result<Vec<(MemberId, u64)>, ChangeRefused> {
+        let announced =
+            |(member, probe): &Probe| Some((*member, (*probe)?.1.map_or(0, |word| word.features)));
+        let features: Vec<(MemberId, u64)> = probes.iter().filter_map(announced).collect();
+        let lacks_links = features.iter().find(|(_, features)| features & Announcement::LINKS == 0);
+        if let Some((member, _)) = lacks_links.filter(|_| state.progress.is_pipelining()) {
+            return Err(ChangeRefused::EarlierRelease(*member, "several votes in flight"));
+        }
+        let mut absent = introduce(Arc::new(self.members.clone()), probes);
+        absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
+        if absent.is_empty() || self.check == Check::Nothing {
+            Ok(features)
+        } else {
+            Err(ChangeRefused::Newcomers(absent))
+        }
     }
 
     /// The answers for another [`review`](Self::review), if the check depends on a new directory that has not taken its
@@ -224,13 +265,6 @@ fn has_non_voting(members: &MemberSet) -> bool {
     members.nodes.iter().any(|node| !node.is_voting())
 }
 
-/// A silent member that may not know the non-voting members of the new set. Those of a set that has one have been asked before.
-fn of_unknown_release(present: &MemberSet, members: &MemberSet, probes: &[Probe]) -> Option<MemberId> {
-    let is_known = |member: MemberId| has_non_voting(present) && present.contains(member);
-    let silent = probes.iter().find(|(member, answer)| answer.is_none() && !is_known(*member));
-    silent.filter(|_| has_non_voting(members)).map(|(member, _)| *member)
-}
-
 /// Applies the check to the members that would not take part.
 fn judge(
     present: &MemberSet,
@@ -261,6 +295,20 @@ fn judge(
     }
 }
 
+/// Whether two entries lead to the same ports of the same machine, as far as that shows without a look-up.
+#[must_use]
+pub fn is_same_place(one: &Node, other: &Node) -> bool {
+    let machine = |node: &Node| {
+        if node.ip.is_unspecified() {
+            node.host().to_ascii_lowercase()
+        } else {
+            node.ip.to_string().into_bytes()
+        }
+    };
+    let place = |node: &Node| (machine(node), node.rsl_port, node.effective_learn_port());
+    place(one) == place(other)
+}
+
 /// The members after one change. The cookie is the application's, and stays.
 ///
 /// # Errors
@@ -285,6 +333,17 @@ pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
             members.nodes[place(node.id)?] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
         }
         Edit::Remove(id) => drop(members.nodes.remove(place(*id)?)),
+        Edit::Set(nodes) => {
+            // Another spelling of the same address is no move.
+            let spelt = |node: &Node| {
+                present
+                    .get(node.id)
+                    .filter(|known| is_same_place(known, node))
+                    .unwrap_or(node)
+                    .voting(node.is_voting())
+            };
+            members.nodes = nodes.iter().map(spelt).collect();
+        }
         _ => return Err("this release does not know that change".to_owned()),
     }
     Ok(members)

@@ -27,14 +27,14 @@ mod shared;
 pub mod start;
 
 pub use batch::{Appended, Batch, SpaceCheck, Written};
-pub use changes::{Change, ChangeRefused, Check, LastChange, edited};
+pub use changes::{Change, ChangeRefused, Check, LastChange, edited, is_same_place};
 pub use execution::{
     Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote,
     Notification, Performed, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step, WholeState,
 };
 pub use node::{
-    Action, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,
-    ServiceStatus, Sources,
+    Action, CookieMaker, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,
+    ServiceStatus, Sources, Wish, WishState, is_met, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;

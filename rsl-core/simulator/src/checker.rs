@@ -312,8 +312,10 @@ impl Checker {
             | Named::ForwardRepeated(..)
             | Named::ForwardRefused(..)
             | Named::Summary(..)
+            | Named::MemberNote(..)
             | Named::Reminder(..)
             | Named::ForwardsEnded(..)
+            | Named::Successor(..)
             | Named::ServiceReport(..)
             | Named::ServiceAnswer(..)
             | Named::Receipt(..) => return Ok(()),

@@ -78,7 +78,7 @@ impl World<'_> {
     /// A member has ended for its program. One that is too old gets the newest, as the message says.
     pub(super) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
         if !why.starts_with("poison") {
-            if self.changes.is_empty() && node < self.plan.initial {
+            if self.checker.history.configurations().count() <= 1 && node < self.plan.initial {
                 return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
             }
             self.nodes[node].build.version = NEWEST;
@@ -319,7 +319,9 @@ impl World<'_> {
         };
         // A member that needs a state itself cannot get as far as the command, and is left out like any other such one.
         let cannot_apply = |node: &usize| {
-            let lacks_state = |process: &Process| process.state.progress.lacks_state();
+            let lacks_state = |process: &Process| {
+                process.state.progress.lacks_state() || process.core().status().configuration == 0
+            };
             self.course.left_out.contains(node)
                 || (self.nodes[*node].process.as_ref().is_some_and(lacks_state)
                     && self.checker.history.last_executed() < position.decree)
@@ -344,8 +346,10 @@ impl World<'_> {
             if immune.is_some() {
                 return false;
             }
-            self.course.left_out =
-                members.filter(|node| ended.iter().all(|(other, _)| other != node)).collect();
+            let has_ended = |node: usize| ended.iter().any(|(other, _)| *other == node);
+            // The manual allows that only if the others are a majority.
+            let is_majority = self.has_majority(has_ended);
+            self.course.left_out = members.filter(|node| is_majority && !has_ended(*node)).collect();
             self.absent.clone_from(&self.course.left_out);
             self.course.left_out.clone().into_iter().for_each(|node| self.crash(node, Crash::Kill, LOOK));
         }

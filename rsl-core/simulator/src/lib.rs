@@ -17,7 +17,7 @@
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `belonging/` | a second driver, for twins, second sets and forks; it lists its own rules |
 //! | `member.rs` | the light replica that runs in a new set and in `belonging/` |
-//! | `operator.rs` | changes of members and `rsl vouch` |
+//! | `wishes.rs`, `operator.rs` | wishes for other members; raw changes, and `rsl vouch` |
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
@@ -109,6 +109,7 @@ mod swaps;
 mod tools;
 mod trace;
 mod transfer;
+mod wishes;
 mod witnesses;
 mod world;
 mod writing;

@@ -124,9 +124,6 @@ impl World<'_> {
                         self.after(Duration::ZERO, Event::Start(node));
                     }
                     self.demand_progress();
-                } else if self.now > until && self.lacks_checkpoint_for_invitation() {
-                    self.counts.beyond += 1;
-                    self.phase = Phase::Done;
                 } else if self.now > until {
                     return Err(self.stuck("the majority acknowledges no request", self.plan.patience()));
                 }
@@ -177,6 +174,9 @@ impl World<'_> {
         }
         let [lead] = leading[..] else { return false };
         let Some(primary) = process(lead) else { return false };
+        if self.owes_wish(lead) {
+            return false;
+        }
         if Some(lead) != liar && primary.node.unready(primary.clock.shows(self.now)).is_some() {
             return false;
         }

@@ -69,8 +69,8 @@ impl World<'_> {
         let primary = self.rng.pick(&open);
         let Some(process) = self.process(primary) else { return };
         let (status, executed) = (process.core().status(), process.state.configuration.lock().clone());
-        // A new member without history needs a checkpoint to join [PROTO-152].
-        if status.log_range.checkpointed_decree == Decree::ZERO {
+        // Legacy members take no checkpoint for a new member by themselves [PROTO-152].
+        if self.plan.models.contains(&true) && status.log_range.checkpointed_decree == Decree::ZERO {
             self.submit_special(SAVE, &[]);
             return;
         }
@@ -80,6 +80,9 @@ impl World<'_> {
             return;
         }
         let (members, links) = (self.with_roles(&members), self.links(primary));
+        if !self.is_legacy(primary.node) && self.rng.chance(600) {
+            return self.wish_for(&executed.members, members);
+        }
         let check = if self.plan.checks_changes {
             self.rng.pick(&[rsl_core_node::Check::Majority, rsl_core_node::Check::Newcomers])
         } else {

@@ -113,19 +113,6 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
-    /// Whether the majority needs a member with an empty directory, and no running node has a checkpoint for it. That member has no
-    /// other way into a later configuration, which GUARANTEES says [PROTO-152].
-    pub(super) fn lacks_checkpoint_for_invitation(&self) -> bool {
-        let status = |node: usize| Some(self.nodes[node].process.as_ref()?.core().status());
-        let is_empty = |node: usize| status(node).is_some_and(|status| status.configuration == 0);
-        let counts = |node: usize| !self.absent.contains(&node) && self.is_intact(node) && !is_empty(node);
-        let mut members = self.checker.history.members().into_iter().filter_map(super::plan::node_of);
-        self.checker.history.configurations().any(|(number, ..)| number > 1)
-            && members.any(is_empty)
-            && !self.has_majority(counts)
-            && (0..self.nodes.len()).filter_map(status).all(|status| status.log_range.checkpoint_size == 0)
-    }
-
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run and every majority
     /// includes an intact one.
     pub(super) fn must_serve(&self) -> bool {

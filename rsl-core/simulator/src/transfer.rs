@@ -10,6 +10,7 @@ use super::plan::address;
 use super::process::Process;
 use super::world::{Check, Event, World};
 use rsl_core_node::files::Files;
+use rsl_core_node::files::Sending;
 use rsl_core_node::{Action, NodeEvent, NodeState, Offer};
 use rsl_core_protocol::engine::{
     CheckpointInfo, Command, Event as EngineEvent, FetchId, FetchKind, FetchOutcome,
@@ -94,6 +95,13 @@ pub(super) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec
     match request {
         _ if !state.serves(request.header()) => Vec::new(),
         Message::FetchVotes(header) => votes(files, header.decree),
+        Message::FetchCheckpoint(header)
+            if state.service.serves_checkpoints()
+                && let Some((head, offset)) = files.rest_for(header) =>
+        {
+            let whole = checkpoint(files.directory(), header.decree);
+            [&head, whole.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default()].concat()
+        }
         Message::FetchCheckpoint(header)
             if files.is_current(header.decree) && state.service.serves_checkpoints() =>
         {
@@ -257,6 +265,11 @@ impl World<'_> {
         let bytes = Bytes::from(answer(&serving.state, &serving.files, &request));
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
+        if let (Message::FetchCheckpoint(header), Some(serving)) = (&request, self.process(server))
+            && sent < bytes.len()
+        {
+            serving.files.note_sending(header.decree, Sending::Broken);
+        }
         let pieces = 1 + self.rng.index(4);
         let lost_piece = (!self.is_healed() && self.rng.chance(GOES_SILENT)).then(|| self.rng.index(pieces));
         if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
@@ -377,14 +390,13 @@ impl World<'_> {
         self.nodes[end.node].disk.set_now(self.now.since(Instant(0)));
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.remove(&fetch) else { return Ok(()) };
-        let outcome = match copy(process, &transfer) {
-            Ok(decree) => {
-                let size = transfer.received.len() as u64;
+        let outcome = match copy(process, fetch, &transfer) {
+            Ok(CheckpointInfo { decree, size }) => {
                 self.counts.copied += 1;
                 self.verify_checkpoint(end, decree)?;
                 FetchOutcome::CheckpointCopied { decree, size }
             }
-            Err(PublishError::Io(error)) if !faulty => {
+            Err(PublishError::Io(error)) if !faulty && !transfer.received.starts_with(b"RSLRESUM") => {
                 return Err(Violation::new("XFER-23", format!("node {} copies: {error}", end.node)));
             }
             Err(_) => FetchOutcome::CheckpointFailed,
@@ -416,10 +428,10 @@ impl World<'_> {
     }
 }
 
-fn copy(process: &mut Process, transfer: &Transfer) -> Result<Decree, PublishError> {
+fn copy(process: &mut Process, fetch: FetchId, transfer: &Transfer) -> Result<CheckpointInfo, PublishError> {
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };
-    let info = process.files.copy(decree, size, promised, &mut &transfer.received[..])?;
-    Ok(info.decree)
+    let from = (fetch != FOR_APPLICATION && !process.core().is_model()).then(|| address(transfer.source));
+    process.files.copy_from(from, (decree, size, promised), &mut &transfer.received[..])
 }

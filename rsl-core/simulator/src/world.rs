@@ -70,6 +70,7 @@ pub(super) enum Event {
     Bootstrap,
     /// The change of members with this index goes to its primary.
     Change(usize),
+    InterruptWish,
     /// A slip of the operator at this node ends.
     PutBack(usize),
     /// A replica connects to a node that has started, or whose connection has ended.
@@ -452,6 +453,10 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Change(index) => self.continue_change(index),
+            Event::InterruptWish => {
+                self.interrupt_wish();
+                Ok(())
+            }
             Event::PutBack(node) => {
                 self.put_back(node);
                 Ok(())

@@ -77,12 +77,13 @@ pub use crate::runtime::{
 };
 pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
 pub use crate::storage::{SaveAnswer, StoredPosition};
+#[cfg(feature = "replicated")]
+pub(crate) use api::MachineHost;
+pub(crate) use api::timer;
 pub use api::{
     ChangeRefused, Check, CookieSink, Execution, Replica, Snapshot, StateMachine, StateReader,
     default_resolve,
 };
-#[cfg(feature = "replicated")]
-pub(crate) use api::{MachineHost, ask_one, describe, timer};
 pub use files::{BackupError, restore_directory, restore_with_token, write_backup};
 #[doc(hidden)]
 pub use files::{

@@ -21,7 +21,6 @@ use super::{
     Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
-use crate::net::tls::Tls;
 use crate::node::replicated::{Admission, Kind};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::types::{Decree, MemberId, MemberSet};
@@ -60,10 +59,6 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) replica: Replica,
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
-    /// Those of the replica, for other calls to its members.
-    pub(super) tls: Tls,
-    /// Taken by a change of the members until it has ended.
-    pub(super) changing: Arc<tokio::sync::Mutex<()>>,
     /// The members as last seen. A replica that restarts in place knows none until it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
 }
@@ -181,8 +176,8 @@ impl<A: Replicable> Replicated<A> {
             let machine = Arc::new(within(runtime.as_ref(), machine));
             let replica = Replica::start(setup, Arc::clone(&machine) as _)?;
             let reads = within(runtime.as_ref(), || Reads::new(replica.clone(), read_timeout));
-            let (tls, members) = (replica.shared().tls.clone(), Mutex::new(replica.configuration().1));
-            let inner = Inner { replica, machine, reads, tls, changing: Arc::default(), members };
+            let members = Mutex::new(replica.configuration().1);
+            let inner = Inner { replica, machine, reads, members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
             inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;
             Ok(Replicated(Arc::new(inner)))

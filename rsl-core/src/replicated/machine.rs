@@ -5,16 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
-use slab::Slab;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::alarm::AlarmTimer;
 use super::calls::Calls;
 use super::state::Typed;
 use super::turnstile::Turnstile;
-use super::{ChangeError, Progress, Replicable, WriteError};
+use super::{Progress, Replicable, WriteError};
 use crate::node::ServiceState;
 use crate::node::replicated::{Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Term};
 use crate::replica::{
@@ -38,13 +36,6 @@ pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 /// The outcomes of calls, by their number.
 type Answers<T> = Vec<(usize, Outcome<T>)>;
 
-/// A change of the members that has not ended.
-pub(super) struct Change {
-    pub(super) sender: oneshot::Sender<Result<Decree, ChangeError>>,
-    /// The next change starts from the members that this one leaves, also if this caller has given up.
-    pub(super) _turn: OwnedMutexGuard<()>,
-}
-
 pub(super) struct Machine<A: Replicable> {
     /// The watchers of `progress` wake when its term ends, and when it has recovered.
     pub(super) core: Core<Typed<A>>,
@@ -61,7 +52,6 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
     /// Ends the calls of a decree. Without it the execution thread does.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
-    changes: Mutex<Slab<Change>>,
     pub(super) progress: watch::Sender<Progress>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
@@ -84,7 +74,6 @@ impl<A: Replicable> Machine<A> {
             replica: OnceLock::new(),
             ends_calls: end_calls(&calls),
             calls,
-            changes: Mutex::default(),
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
             #[cfg(feature = "testing")]
@@ -103,17 +92,6 @@ impl<A: Replicable> Machine<A> {
 
     pub(super) fn check_open(&self) -> Result<(), Refused> {
         if self.is_closing() { Err(Refused::ShuttingDown) } else { Ok(()) }
-    }
-
-    pub(super) fn expect_change(&self, change: Change) -> Cookie {
-        Cookie(self.changes.lock().insert(change) as u64 + 1)
-    }
-
-    /// Ends the change with this cookie. Returns false if it was not requested here.
-    pub(super) fn end_change(&self, cookie: Cookie, outcome: Result<Decree, ChangeError>) -> bool {
-        let change = call_of(cookie).and_then(|key| self.changes.lock().try_remove(key));
-        // The caller may have given up.
-        change.map(|change| change.sender.send(outcome)).is_some()
     }
 
     /// Waits for a checkpoint of this decree or a later one. `None` if `term` has ended before: only a leader gets the checkpoints
@@ -362,23 +340,8 @@ impl<A: Replicable> StateMachine for Machine<A> {
         self.progress.send_modify(|_| ());
     }
 
-    fn notify_configuration_changed(&self, cookie: Cookie) {
-        if let Some(replica) = self.replica.get()
-            && self.end_change(cookie, Ok(replica.current_sequence_number()))
-        {
-            // A new configuration has to elect a primary. The last one does not wait for the election delay.
-            replica.attempt_promotion();
-        }
-    }
-
-    fn abort_change_configuration(&self, _: Refused, cookie: Cookie) {
-        let leader = self.replica.get().and_then(super::handle::leader_of);
-        self.end_change(cookie, Err(WriteError::Unknown(leader).into()));
-    }
-
     fn shut_down(&self, _: Refused) {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
-        self.changes.lock().clear();
         self.numbered_slots.close();
         self.alarm.iter().for_each(|alarm| alarm.end());
         self.progress.send_modify(|progress| (progress.is_leader, progress.has_ended) = (false, true));

@@ -61,7 +61,7 @@
 //! | `write_once`, `write_once_anywhere` | the same, and nothing is repeated any more. A call with the same id tells the outcome |
 //! | `read`, `follow`, `ready`, `ended`, [`Stream::next`] | nothing has happened, and nothing is lost |
 //! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
-//! | `add_member` | the member may stay in the set without a vote. Another call continues from there |
+//! | `set_members`, `add_member` | the set continues with the change if it has committed the wish. Another call waits for that |
 //! | `promote_member`, `remove_member` | the change may still be made |
 //! | `transfer_leadership`, `transfer_leadership_to`, `shutdown` | it continues to its end |
 

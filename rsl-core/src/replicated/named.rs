@@ -83,14 +83,8 @@ impl Named {
     /// The first members of the set. Empty for a member that joins.
     fn members(&self) -> Result<Vec<Member>, String> {
         let (id, client) = (self.id()?, self.text("client_address").unwrap_or_default());
-        let member = |text: &str| {
-            let (id, address) =
-                text.split_once('@').ok_or_else(|| format!("{:?} is not ID@HOST:PORT", text.trim()))?;
-            Member::new(id, address).map_err(|error| error.to_string())
-        };
         let list = |text: &str| {
-            let entries = text.split([',', ';', '\n']).filter(|entry| !entry.trim().is_empty());
-            let mut members = entries.map(member).collect::<Result<Vec<_>, _>>()?;
+            let mut members = Member::list(text)?;
             let own = members.iter_mut().find(|member| member.id() == id);
             let own = own.ok_or_else(|| format!("this member has the id {id}, which is not in the list"))?;
             *own = own.clone().with_client_address(client);

@@ -55,6 +55,19 @@ pub enum StartFailure {
 }
 
 impl Member {
+    /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`.
+    ///
+    /// # Errors
+    /// With the entry that is wrong.
+    pub fn list(text: &str) -> Result<Vec<Member>, String> {
+        let member = |text: &str| {
+            let (id, address) =
+                text.split_once('@').ok_or_else(|| format!("{:?} is not ID@HOST:PORT", text.trim()))?;
+            Member::new(id, address).map_err(|error| error.to_string())
+        };
+        text.split([',', ';', '\n']).filter(|entry| !entry.trim().is_empty()).map(member).collect()
+    }
+
     /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the
     /// next port, or the second one of `HOST:PORT:LEARNPORT`. Every member needs an id and ports of its own. An IPv6 address stands
     /// in brackets.

@@ -138,19 +138,26 @@ impl From<HeaderError> for PublishError {
 const PORTION: usize = 256 * 1024;
 
 /// A file in `Temp`. It is removed unless it is published [HARD-381].
-struct Scratch<'a> {
+pub(super) struct Scratch<'a> {
     directory: &'a Directory,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     /// Bytes written since the last sync.
     unsynced: usize,
-    published: bool,
+    /// It stays when its stream breaks off.
+    is_resumable: bool,
+    /// It is published, or is kept for another stream.
+    stays: bool,
 }
 
 impl<'a> Scratch<'a> {
-    fn new(directory: &'a Directory) -> io::Result<Scratch<'a>> {
+    pub(super) fn resumable(directory: &'a Directory, path: PathBuf, file: Arc<dyn DiskFile>) -> Scratch<'a> {
+        Scratch { directory, path, file, unsynced: 0, is_resumable: true, stays: false }
+    }
+
+    pub(super) fn new(directory: &'a Directory) -> io::Result<Scratch<'a>> {
         let (path, file) = directory.new_temp()?;
-        Ok(Scratch { directory, path, file, unsynced: 0, published: false })
+        Ok(Scratch { directory, path, file, unsynced: 0, is_resumable: false, stays: false })
     }
 
     /// Writes the bytes, with a sync after every [`PORTION`].
@@ -193,7 +200,7 @@ impl<'a> Scratch<'a> {
             Err(_) => {
                 let rename = || self.directory.disk.rename(&self.path, &name);
                 if bars_legacy { self.directory.guarded(rename) } else { rename() }?;
-                self.published = true;
+                self.stays = true;
                 size
             }
         };
@@ -218,7 +225,7 @@ fn verify(directory: &Directory, decree: Decree) -> Result<u64, CheckpointError>
 
 impl Drop for Scratch<'_> {
     fn drop(&mut self) {
-        if !self.published {
+        if !self.stays {
             // A file that cannot be deleted here is deleted at the next start [STOR-3].
             let _ = self.directory.disk.remove(&self.path);
         }
@@ -405,28 +412,47 @@ pub fn copy_checkpoint(
     request: CopyRequest,
     source: &mut dyn Read,
 ) -> Result<CheckpointInfo, PublishError> {
-    let mut source = Counted { source, received: 0 };
-    let mut header = receive_header(&mut source, request.max_header)?;
+    let (header, expected) = begin_copy(source, request)?;
+    finish_copy(Scratch::new(directory)?, &header, (header.encoded_len(), expected), request, source)
+}
+
+/// Receives the header. Also returns the size of the file, if that is known.
+pub(super) fn begin_copy(
+    source: &mut dyn Read,
+    request: CopyRequest,
+) -> Result<(CheckpointHeader, Option<u64>), PublishError> {
+    let mut header = receive_header(source, request.max_header)?;
     check_decree(&header, request.decree)?;
     let expected = expected_size(&header, request.size)?;
     header.raise_promised(request.promised);
-    let mut scratch = Scratch::new(directory)?;
-    let encoded = header.encode()?;
-    scratch.file.write_at(0, &encoded)?;
-    let mut offset = encoded.len() as u64;
+    Ok((header, expected))
+}
+
+/// Receives the file from the offset `received` on, and publishes it.
+pub(super) fn finish_copy(
+    mut scratch: Scratch<'_>,
+    header: &CheckpointHeader,
+    (mut received, expected): (u64, Option<u64>),
+    request: CopyRequest,
+    source: &mut dyn Read,
+) -> Result<CheckpointInfo, PublishError> {
+    scratch.file.write_at(0, &header.encode()?)?;
     let mut buffer = vec![0; 256 * 1024];
-    while expected.is_none_or(|expected| source.received < expected) {
-        let left = expected.map_or(u64::MAX, |expected| expected - source.received);
+    while expected.is_none_or(|expected| received < expected) {
+        let left = expected.map_or(u64::MAX, |expected| expected - received);
         let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-        let count = source.read(&mut buffer[..wanted])?;
+        let count = match source.read(&mut buffer[..wanted]) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            read => read.inspect_err(|_| scratch.stays = scratch.is_resumable)?,
+        };
         if count == 0 {
             break;
         }
-        scratch.write_at(offset, &buffer[..count])?;
-        offset += count as u64;
+        scratch.write_at(received, &buffer[..count])?;
+        received += count as u64;
     }
-    let received = source.received;
     if let Some(expected) = expected.filter(|&expected| received != expected) {
+        scratch.stays = scratch.is_resumable;
         return Err(PublishError::Short { expected, received });
     }
     if header.block_size == 0 && expected.is_some() && source.read(&mut [0]).is_ok_and(|more| more > 0) {
@@ -450,14 +476,14 @@ fn expected_size(header: &CheckpointHeader, announced: u64) -> Result<Option<u64
     }
 }
 
-fn receive_header(source: &mut Counted<'_>, cap: u64) -> Result<CheckpointHeader, PublishError> {
+fn receive_header(source: &mut dyn Read, cap: u64) -> Result<CheckpointHeader, PublishError> {
     let mut bytes = Vec::new();
-    source.by_ref().take(PAGE).read_to_end(&mut bytes)?;
+    source.take(PAGE).read_to_end(&mut bytes)?;
     let page = Bytes::from(bytes);
     let length = CheckpointHeader::length_from(&page, cap)?;
     let mut bytes = Vec::from(page);
     // The buffer grows only with bytes that actually arrive.
-    source.by_ref().take(length - PAGE).read_to_end(&mut bytes)?;
+    source.take(length - PAGE).read_to_end(&mut bytes)?;
     let received = bytes.len() as u64;
     if received < length {
         return Err(PublishError::Short { expected: length, received });
@@ -468,18 +494,4 @@ fn receive_header(source: &mut Counted<'_>, cap: u64) -> Result<CheckpointHeader
         return Err(HeaderError::Length(length).into());
     }
     Ok(header)
-}
-
-/// Counts the bytes received.
-struct Counted<'a> {
-    source: &'a mut dyn Read,
-    received: u64,
-}
-
-impl Read for Counted<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.source.read(into)?;
-        self.received += count as u64;
-        Ok(count)
-    }
 }

@@ -228,7 +228,10 @@ impl Directory {
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
             // Without that file, an earlier release would conclude that a legacy program has run here.
-            if entry.is_file && entry.name != SIGN_FILE {
+            if entry.is_file
+                && entry.name != SIGN_FILE
+                && super::partial_copy::source_in(&entry.name).is_none()
+            {
                 let file = temp.join(&entry.name);
                 disk.remove(&file).map_err(failed(&file))?;
             }

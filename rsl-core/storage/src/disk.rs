@@ -228,6 +228,11 @@ pub trait Disk: Send + Sync {
         let _ = directory;
         None
     }
+
+    /// The path under which the operating system has this file now. Whatever opens a file past this trait needs it.
+    fn real_path(&self, path: &Path) -> std::path::PathBuf {
+        path.to_owned()
+    }
 }
 
 /// Reads a whole file of at most `limit` bytes.

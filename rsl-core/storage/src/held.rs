@@ -39,6 +39,10 @@ impl Disk for Held {
         OsDisk.open(&self.find(path), mode)
     }
 
+    fn real_path(&self, path: &Path) -> PathBuf {
+        self.find(path)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         OsDisk.rename(&self.find(from), &self.find(to))
     }

@@ -17,6 +17,7 @@
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
 //! | `log_index.rs` | [`LogIndex`]: the position of each vote, for reading and serving the log |
 //! | `older_logs.rs` | the logs before those of a restart, for learners |
+//! | `partial_copy.rs` | continues the copy of a checkpoint that has broken off |
 //! | `checkpoint_writer.rs` | saves or copies a checkpoint and publishes it under its final name |
 //! | `checkpoint_reader.rs` | [`CheckpointReader`]: reads and verifies a checkpoint |
 //! | `header_check.rs` | detects wrong fields in the header of a checkpoint |
@@ -82,6 +83,7 @@ mod older_logs;
 #[cfg(feature = "os")]
 mod os;
 mod outcome;
+mod partial_copy;
 mod parts;
 mod place;
 mod plan;
@@ -126,6 +128,7 @@ pub use offline_replay::{RerunSaveError, rerun, save_rerun};
 #[cfg(feature = "os")]
 pub use os::OsDisk;
 pub use outcome::{Note, RestoreError, RestoreReason};
+pub use partial_copy::{PartialCopy, continuation};
 pub use place::Whereabouts;
 pub use plan::{Plan, PlannedStart, plan};
 pub use preallocation::Preallocation;

@@ -77,6 +77,17 @@ impl Directory {
         needed: Decree,
         pause: &mut dyn FnMut(),
     ) -> Vec<DeleteError> {
+        self.retain_beside(retention, needed, &[], pause)
+    }
+
+    /// Like [`retain_slowly`](Self::retain_slowly), and keeps the checkpoints `lent`, which other members still copy.
+    pub fn retain_beside(
+        &self,
+        retention: Retention,
+        needed: Decree,
+        lent: &[Decree],
+        pause: &mut dyn FnMut(),
+    ) -> Vec<DeleteError> {
         let listing = match Listing::read(&*self.disk, self.path()) {
             Ok(listing) => listing,
             Err(error) => return vec![DeleteError { path: self.path().to_owned(), error }],
@@ -91,6 +102,7 @@ impl Directory {
         names
             .into_iter()
             .filter(|name| !matches!(name, FileName::Log(log) if *log >= needed))
+            .filter(|name| !matches!(name, FileName::Checkpoint(decree) if lent.contains(decree)))
             .map(|name| self.file(name))
             .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
             .filter_map(|path| {

@@ -18,8 +18,29 @@ fn member_id(id: &str) -> Result<MemberId, Fail> {
     id.trim().parse().map_err(|error| Fail::argument(format!("member {id:?}: {error}")))
 }
 
+/// Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
+/// the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.
+/// Since 1.14.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_set_members(
+    replica: *const rsl_replica,
+    members: *const c_char,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), members = text(members)] {
+        let members = Member::list(members).map_err(Fail::argument)?;
+        replica.spawn((done, ctx), async |member| {
+            Outcome { is_not_executed: false, ..member.set_members(members).await.into() }
+        })
+    })
+}
+
 /// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it gets its
-/// vote then. Only the leader can do this. Another call continues where one has ended.
+/// vote then. Another call continues where one has ended.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.
@@ -42,7 +63,7 @@ pub unsafe extern "C" fn rsl_replica_add_member(
     })
 }
 
-/// Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.
+/// Gives a member its vote, as soon as it is up to date.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.
@@ -59,7 +80,7 @@ pub unsafe extern "C" fn rsl_replica_promote_member(
     })
 }
 
-/// Removes another member. Only the leader can do this.
+/// Removes a member. A leader hands over first.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.

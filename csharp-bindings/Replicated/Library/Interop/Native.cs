@@ -9,7 +9,7 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 13;
+    internal const uint AbiMajor = 1, AbiMinor = 14;
     internal const int ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2;
 
@@ -67,6 +67,9 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_ended(ReplicaHandle replica, nint done, nint ctx);
+
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_replica_set_members(ReplicaHandle replica, string members, nint done, nint ctx);
 
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_replica_add_member(ReplicaHandle replica, string id, string address, int isVoting, nint done, nint ctx);

@@ -41,8 +41,9 @@ step() {
         fi
     done <<<"$pods"
     if [[ -n $old_broken ]]; then
-        # The set does not count on it, and the new template may be its cure.
-        evict "$old_broken"
+        # The set does not count on it, and the new template may be its cure. The budget would refuse an eviction while others fail too.
+        echo "replacing $old_broken"
+        "${kubectl[@]}" delete pod "$old_broken" --wait=false >/dev/null
     elif ((working < replicas)); then
         echo "$working of $replicas pods are ready"
         return 1

@@ -93,6 +93,7 @@ pub(super) fn answer(
             return answer_tool(Way { stream, tls, lane: None }, remote, request, time_limit, source);
         }
     };
+    let mut head = None;
     let segments: Box<dyn Iterator<Item = Segment>> = match message {
         Message::StatusQuery(query) => {
             if let Some(response) = source.status(query, remote) {
@@ -105,7 +106,11 @@ pub(super) fn answer(
             Box::new(std::iter::empty())
         }
         Message::FetchVotes(header) => source.each_of_votes(header.decree),
-        Message::FetchCheckpoint(header) => Box::new(source.checkpoint(header.decree).into_iter()),
+        Message::FetchCheckpoint(header) => {
+            let rest;
+            (head, rest) = source.rest_of_checkpoint(header).unzip();
+            Box::new(rest.or_else(|| source.checkpoint(header.decree)).into_iter())
+        }
         // No other message is a learn request [WIRE-32].
         Message::Vote(_)
         | Message::VoteAccepted(_)
@@ -125,7 +130,14 @@ pub(super) fn answer(
         way.accept(&offered, &*lanes, settings.send_timeout)?;
     }
     for segment in segments {
-        send_segment(&mut way, segment, time_limit, &mut sent)?;
+        // Only our own members name their set, and only they can return for the rest.
+        let lent = Some(message.header())
+            .filter(|header| matches!(message, Message::FetchCheckpoint(_)) && header.checksum != 0);
+        lent.into_iter().for_each(|header| source.note_sending(header.decree, None));
+        let begun = head.take().map_or(Ok(()), |head| way.send(&head));
+        let ended = begun.and_then(|()| send_segment(&mut way, segment, time_limit, &mut sent));
+        lent.into_iter().for_each(|header| source.note_sending(header.decree, Some(ended.is_ok())));
+        ended?;
     }
     way.finish()?;
     tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");

@@ -94,6 +94,14 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, decree: Decree) -> Option<Segment>;
 
+    /// For a request that resumes the copy of a checkpoint: what takes the place of its beginning, and the rest [XFER-55].
+    fn rest_of_checkpoint(&self, _request: &Header) -> Option<([u8; 16], Segment)> {
+        None
+    }
+
+    /// The transfer of this checkpoint begins with `None`, and then ends with whether all of it has left.
+    fn note_sending(&self, _decree: Decree, _is_whole: Option<bool>) {}
+
     /// Whether the sender of this FetchVotes or FetchCheckpoint gets anything. By default everybody does.
     fn serves(&self, _request: &Header) -> bool {
         true

@@ -8,8 +8,10 @@ use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
 use crate::shared::History;
 use crate::start::StartTarget;
+use crate::storage::tools::read_chosen;
 use crate::storage::{
-    CheckpointReader, Directory, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition, read_record,
+    CheckpointReader, Directory, Listing, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,
+    read_record,
 };
 use crate::types::{Configuration, Decree};
 use crate::wire::Vote;
@@ -166,6 +168,15 @@ impl StartTarget for Restoring<'_> {
         self.hashes = record.map(|record| record.past.history).unwrap_or_default();
         let service = &self.executor.state.service;
         *service.repairs.lock() = repairs;
+        // The logs may have come here without the repairs file, and a skip follows its command [V7-52].
+        if service.is_on() && self.provenance.is_unused {
+            let (disk, path) = (directory.disk(), directory.path());
+            let newest =
+                Listing::read(&**disk, path).ok().and_then(|files| files.checkpoints.last().copied());
+            read_chosen(disk, path, newest.unwrap_or_default(), Decree(u64::MAX), &mut |vote| {
+                service.note_skips(vote);
+            });
+        }
         service.breadcrumb.open(directory.disk(), directory.path());
     }
 

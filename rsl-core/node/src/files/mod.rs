@@ -1,5 +1,6 @@
 //! The files of a running replica, apart from the log that it appends to: saves and copies checkpoints, and deletes old files.
 
+mod copies;
 mod journal;
 mod pacing;
 mod presence;
@@ -17,6 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
+pub use copies::Sending;
 pub use journal::{Releaser, open_journal, rotate_journal};
 pub(crate) use pacing::Yielding;
 pub use pacing::{Pacer, StoppedTimer, Timer};
@@ -33,8 +35,8 @@ use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
-    CheckpointReader, CheckpointWriter, CopyRequest, Directory, Listing, LogIndex, NewCheckpoint,
-    PublishError, Retention, SaveAnswer, TemporaryCheckpoint, copy_checkpoint,
+    CheckpointReader, CheckpointWriter, Directory, Listing, LogIndex, NewCheckpoint, PublishError, Retention,
+    SaveAnswer, TemporaryCheckpoint,
 };
 
 /// There is no current checkpoint.
@@ -56,6 +58,7 @@ pub struct Files {
     /// The caller names the members, so a restart needs no checkpoint for them.
     pub(crate) has_members: bool,
     chain: Mutex<presence::Chain>,
+    copies: copies::Copies,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     /// What the identity file has to hold. The second lock is held while it is written, so that no older contents overtake newer ones.
@@ -147,6 +150,7 @@ impl Files {
         let checkpoint = AtomicU64::new(checkpoint.map_or(NONE, |decree| decree.0));
         let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
         Files {
+            copies: copies::Copies::new(directory.partial_copy()),
             directory,
             index,
             settings,
@@ -247,13 +251,16 @@ impl Files {
     /// logs in it are still needed.
     pub fn clean_up(&self) {
         let (needed, mut pacer) = (self.index.oldest(), self.pacer());
-        for failure in self.directory.retain_slowly(self.settings.retention, needed, &mut || pacer.pause()) {
+        for failure in
+            self.directory.retain_beside(self.settings.retention, needed, &self.lent(), &mut || pacer.pause())
+        {
             // Two clean-ups may run at once.
             if failure.error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
             }
         }
         self.forget_deleted_logs();
+        self.drop_overtaken_copy();
     }
 
     /// Learners are offered only the old logs that still exist [XFER-4].
@@ -275,16 +282,7 @@ impl Files {
         promised: Ballot,
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
-        let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
-        let mut source = self.copying(source);
-        let started = self.timer.elapsed();
-        copy_checkpoint(&self.directory, request, &mut source).inspect(|info| {
-            let mut checkpoints = self.checkpoints.lock();
-            checkpoints.copied += 1;
-            checkpoints.made(info, &*self.timer, started);
-            drop(checkpoints);
-            self.alert(info);
-        })
+        self.copy_from(None, (decree, size, promised), source)
     }
 
     /// Keeps the state of another member in a file until the application has loaded it.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::identity::IdentityState;
 use super::{Action, Observation, ReplicaNode};
 use crate::batch::Batch;
-use crate::engine::{Answer, Apply, Consensus, Effect, Event, Question, Role, StopReason};
+use crate::engine::{Answer, Apply, Consensus, Effect, Event, FetchKind, Question, Role, StopReason};
 use crate::format::Record;
 use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::Message;
@@ -124,7 +124,16 @@ impl<C: Consensus> ReplicaNode<C> {
                 }
                 rest.applies.push(apply);
             }
-            Effect::Fetch { fetch, from, mut request, kind } => {
+            Effect::Fetch { fetch, mut from, mut request, mut kind } => {
+                if let (Message::FetchCheckpoint(header), FetchKind::Checkpoint { decree, size, .. }) =
+                    (&mut request, &mut kind)
+                    && self.identity.is_some()
+                {
+                    // A primary copies only to have a checkpoint.
+                    let after = (self.core.role() != Role::Primary).then(|| self.core.accepted());
+                    (from, *size) = self.files.resume(header, from, *size, after);
+                    *decree = header.decree;
+                }
                 if let Message::FetchVotes(header) | Message::FetchCheckpoint(header) = &mut request {
                     header.checksum = self.state.fingerprint();
                 }
@@ -185,6 +194,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if let Some(identity) = &mut self.identity {
             identity.enter(&self.core, &configuration, actions);
             self.summaries.enter(&configuration.members);
+            self.wishes.enter(now, &configuration.members);
             self.service.has_news = true;
             self.links.enter(&configuration, self.settings.engine.member);
             self.agree_on_limit(now);

@@ -10,10 +10,10 @@ use super::generations::Generations;
 use super::{Action, Environment, NodeSettings};
 use crate::engine::{Consensus, Destination, Founding, Origin, Role, SetIdentity, Step, View};
 use crate::files::Files;
-use crate::format::{DirectoryRecord, Subject};
+use crate::format::{DirectoryRecord, Past, Subject};
 use crate::shared::{History, NodeState};
 use crate::start::Started;
-use crate::types::{Ballot, Configuration, Decree, Instant, SetClaim, SetId};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Header, ListHash, Message, Statement};
 
 /// The progress of the other members is written at most this often. An older value is still true.
@@ -75,7 +75,7 @@ impl IdentityState {
         let mut announcement =
             Announcement::new(random(), file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
-        announcement.features |= Announcement::RECEIPTS;
+        announcement.features |= Announcement::RECEIPTS | Announcement::WISHES;
         announcement.max_vote_len =
             u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
         files.set_identity(record.clone());
@@ -151,6 +151,25 @@ impl IdentityState {
         self.adopt(now, set, core, actions);
     }
 
+    /// What a member has announced when it was last heard, in this run or an earlier one. Silence says nothing [V7-56].
+    pub(super) fn features_of(&self, member: MemberId) -> Option<u64> {
+        if member == self.record.identity.member {
+            return Some(self.machine.announcement().features);
+        }
+        let heard =
+            self.machine.features().find(|(known, _)| *known == member).and_then(|(_, features)| features);
+        heard.or_else(|| self.record.past.features_of(member))
+    }
+
+    fn remember_releases(&mut self) {
+        let entry = |(member, _)| Some(Past::release(member, self.features_of(member)?));
+        let releases: Vec<u32> = self.machine.features().filter_map(entry).collect();
+        if releases != self.record.past.releases {
+            self.record.past.releases = releases;
+            self.generations.note_unwritten();
+        }
+    }
+
     pub(super) const fn resumes_pipelining(&self) -> bool {
         self.record.past.resumes_pipelining
     }
@@ -224,6 +243,7 @@ impl IdentityState {
 
     /// Records and announces what a turn of the engine has changed. That precedes all votes of the turn.
     pub(super) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
+        is_due.then(|| self.remember_releases());
         let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
         let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
         let has_founded = has_other_standing && is_sound && core.has_founded();

@@ -222,10 +222,12 @@ const fn is_question(kind: Kind) -> bool {
             | Kind::ForwardRefused
             | Kind::Busy
             | Kind::Summary
+            | Kind::MemberNote
             | Kind::Reminder
             | Kind::ServiceReport
             | Kind::ServiceAnswer
             | Kind::ForwardsEnded
+            | Kind::Successor
     )
 }
 

@@ -21,6 +21,7 @@ mod sources;
 mod stranded;
 mod summaries;
 mod watching;
+mod wishes;
 
 use std::mem;
 use std::sync::Arc;
@@ -48,6 +49,8 @@ use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
 use self::stranded::Founding;
 use self::summaries::Summaries;
+use self::wishes::Wishes;
+pub use self::wishes::{CookieMaker, Wish, WishState, is_met, named_by};
 use crate::batch::Written;
 use crate::engine::{
     Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Output, Parameters,
@@ -132,6 +135,7 @@ pub struct ReplicaNode<C> {
     summaries: Summaries,
     service: Service,
     presence: Presence,
+    wishes: Wishes,
     reports: Reports,
     scrub: Option<Schedule>,
     /// Until this time a replica that has given up leadership leaves elections to the other members [HARD-321].
@@ -212,6 +216,7 @@ impl<C: Consensus> ReplicaNode<C> {
             summaries: Summaries::default(),
             service: Service::new(started),
             presence: Presence::default(),
+            wishes: Wishes::default(),
             reports: Reports::default(),
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
             abstains_until: match settings.last_stop {
@@ -351,7 +356,7 @@ impl<C: Consensus> ReplicaNode<C> {
             .core
             .deadline()
             .or_else(|| Some(self.absences.check_at()).filter(|_| self.identity.is_some()));
-        [events, core, self.batch_delay.deadline(), self.links.deadline(), identity]
+        [events, core, self.batch_delay.deadline(), self.links.deadline(), identity, self.wishes.look_at]
             .into_iter()
             .flatten()
             .min()
@@ -374,6 +379,7 @@ impl<C: Consensus> ReplicaNode<C> {
         self.note_served_logs();
         self.add_conditions(now, environment, actions);
         self.watch_links(now, environment, actions);
+        self.watch_wishes(now, is_due, actions);
         self.add_requests(now, actions);
         if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
             let links = environment.links();
@@ -444,9 +450,10 @@ impl<C: Consensus> ReplicaNode<C> {
         let admission = &self.state.admission;
         self.batch_delay.set_pipelining(self.core.is_pipelining());
         let (commands, since) = self.batch_delay.take(now, self.core.role() == Role::Primary, admission);
+        let forwards = admission.take_forwards();
+        commands.iter().for_each(|command| self.note_change(command));
         self.events.extend(commands.into_iter().map(Event::Command));
         actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
-        let forwards = admission.take_forwards();
         if !forwards.is_empty() {
             self.events.push(Event::Forward(forwards));
         }

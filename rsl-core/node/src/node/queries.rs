@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{ReplicaNode, Sources};
 use crate::engine::{Absence, Consensus, Event, PeerLink, Probe, Role, Wait};
 use crate::format::{Repair, Subject};
-use crate::types::{Instant, MemberId, MemberSet};
+use crate::types::{Instant, MemberId, MemberSet, Node};
 use crate::wire::Message;
 
 impl<C: Consensus> ReplicaNode<C> {
@@ -126,6 +126,8 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Takes the answers of the members of the next change. Returns those that would not participate.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let own = *self.state.set_identity.lock();
+        let features = |node: &Node| Some((node.id, self.identity.as_ref()?.features_of(node.id)?));
+        *self.state.features.lock() = members.nodes.iter().filter_map(features).collect();
         for (member, probe) in probes {
             match probe {
                 // A member of another set may have taken the address.

@@ -11,7 +11,9 @@ use super::{Action, Mark, Observation, ReplicaNode};
 use crate::engine::{Caller, ConnectionId, Consensus, Destination, Direction, Event, Origin};
 use crate::format::Repairs;
 use crate::types::{Decree, Instant, MemberId};
-use crate::wire::{Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement};
+use crate::wire::{
+    Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement, StatusResponse,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
@@ -91,7 +93,10 @@ impl<C: Consensus> ReplicaNode<C> {
         if is_adrift && !self.may_take_from(now, &arrival, &message, actions) {
             return;
         }
-        if matches!(kind, Kind::Summary | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer) {
+        if matches!(
+            kind,
+            Kind::Summary | Kind::MemberNote | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer
+        ) {
             return self.take_parcel(now, &arrival, message.into(), actions);
         }
         self.hear_history(now, &arrival, arrival.statement, Vec::new());
@@ -111,6 +116,11 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Whatever else is wrong with a member, its connection delivers.
     fn note_answer(&mut self, now: Instant, message: &Message, announcement: Option<&Announcement>) {
         self.absences.hear(now, message);
+        if let Message::StatusResponse(StatusResponse { header, .. }) = message
+            && self.summaries.members.contains(header.member)
+        {
+            self.wishes.note_answer(header.member, header.configuration);
+        }
         self.summaries.has_answer |= announcement.is_some();
         let (member, links) = (message.header().member, &mut self.links);
         let (before, has_other_limit) = (links.process(member), links.answered(now, message, announcement));
@@ -288,6 +298,9 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             (Ok(()), Named::Summary(_, summary)) if is_there && self.summaries.members.contains(member) => {
                 self.take_summary(member, summary)
+            }
+            (Ok(()), Named::MemberNote(_, note)) if is_there && self.summaries.members.contains(member) => {
+                self.wishes.take_note(now, member, note)
             }
             (Ok(()), Named::ServiceReport(_, report) | Named::ServiceAnswer(_, report)) => {
                 self.take_report(now, (from, member, is_there), report)

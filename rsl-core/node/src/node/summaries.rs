@@ -1,6 +1,6 @@
 //! The summaries with which a member repeats its statement, and what follows from the histories that the members state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,6 +40,8 @@ pub(super) struct Summaries {
     /// The members that vote on the next decree.
     pub(super) members: Arc<MemberSet>,
     sent: BTreeMap<MemberId, Sent>,
+    /// The members whose last summary has said that they may vote.
+    pub(super) sound: BTreeSet<MemberId>,
     pub(super) differences: Differences,
     /// A member that works with a majority of a later configuration has committed something else in these decrees.
     pub(super) refuted: Option<Decrees>,
@@ -54,6 +56,7 @@ impl Summaries {
 
     pub(super) fn enter(&mut self, members: &Arc<MemberSet>) {
         self.sent.retain(|member, _| members.contains(*member));
+        self.sound.retain(|member| members.contains(*member));
         self.members = Arc::clone(members);
     }
 }
@@ -68,6 +71,11 @@ impl<C: Consensus> ReplicaNode<C> {
         let address = summary.client_address.filter(|address| address.len() <= MAX_CLIENT_ADDRESS);
         addresses.extend(address.map(|address| (member, address.to_vec().into())));
         drop(addresses);
+        if summary.held > Decree::ZERO {
+            self.summaries.sound.insert(member)
+        } else {
+            self.summaries.sound.remove(&member)
+        };
         if summary.wants_checkpoint > Decree::ZERO && self.core.role() == Role::Secondary {
             self.events.push(Event::SaveCheckpoint(summary.wants_checkpoint));
         }
@@ -95,6 +103,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let history = self.state.history.lock();
         let decrees = (history.last(), self.summaries.held);
         let wants_checkpoint = self.presence.is_repairing().then(|| self.core.status().copy_at).flatten();
+        let wants_checkpoint = wants_checkpoint.or(self.wishes.needs_checkpoint.then_some(Decree(1)));
         for link in environment.links() {
             if is_due && link.unsent == 0 && self.links.needs_probe(now, link.member) {
                 self.links.expect_answer(now, link.member);
@@ -109,7 +118,7 @@ impl<C: Consensus> ReplicaNode<C> {
             let is_urgent =
                 wants_checkpoint.is_some() || self.summaries.differences.of(link.member).is_some();
             let has_news = |sent: &Sent| is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT;
-            if last.is_some_and(|sent| !(is_due && has_news(sent))) {
+            if last.is_some_and(|sent| !((is_due || wants_checkpoint.is_some()) && has_news(sent))) {
                 continue;
             } else if now.since(silent_since) > 3 * REPEAT {
                 self.reports.tell_no_summaries(now, link.member);

@@ -66,6 +66,7 @@ pub const TIMEKEEPING: Timekeeping = Timekeeping {
     of_state: |state| super::load_head(state).ok().map(|(_, _, time)| time.0),
     after: |time, vote| Time(time).after(vote).0,
     alarm: |time| Kind::Alarm.bare(Some(Time(time))),
+    skips: |vote| vote.request_slices().filter_map(Kind::skip_in).collect(),
 };
 
 /// What a request wants.

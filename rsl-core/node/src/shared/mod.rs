@@ -60,6 +60,8 @@ pub struct NodeState {
     pub set_identity: Mutex<Option<SetId>>,
     /// Where the clients reach the members, as these have said themselves.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
+    /// What the members of the last proposed change have announced when they were last heard.
+    pub(crate) features: Mutex<std::collections::BTreeMap<crate::types::MemberId, u64>>,
     pub(crate) history: Arc<Mutex<History>>,
     /// The replica has stopped, because it differs from a majority.
     pub(crate) differs: AtomicBool,
@@ -82,6 +84,7 @@ impl NodeState {
             configuration: Mutex::new(Configuration::empty(0)),
             set_identity: Mutex::new(None),
             client_addresses: Mutex::default(),
+            features: Mutex::default(),
             history: Arc::default(),
             differs: AtomicBool::new(false),
             allows_saving: AtomicBool::new(true),

@@ -234,8 +234,11 @@ fn examine_history(directory: &Directory, own: MemberId) -> io::Result<(bool, Op
         )
     };
     let owner = read_identity(disk, directory.path()).ok().flatten().map_or(own, |identity| identity.member);
+    // A restored directory has the checkpoint of another member too, but has never run.
+    let has_run = directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
-        !files.history().any(|name| name == copy_mark(*decree))
+        has_run
+            && !files.history().any(|name| name == copy_mark(*decree))
             && header(decree).is_some_and(|header| header.member != owner)
     };
     Ok((

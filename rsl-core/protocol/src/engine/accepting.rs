@@ -72,7 +72,7 @@ impl Engine {
                 if unanswered
                     .is_some_and(|origin| self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin))
                 {
-                    self.leadership.force_election();
+                    self.stand_after_relinquish();
                 }
                 return self.initialize();
             }
@@ -96,13 +96,24 @@ impl Engine {
             || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
     }
 
-    /// The primary has given up leadership, so this replica calls an election at once [PROTO-84]. A candidate
+    /// The primary has given up leadership, so this replica calls an election, at once unless another one was named [PROTO-84]. A candidate
     /// starts again, because its Prepare names a decree that is no longer the newest [PROTO-96].
     fn elect_after_relinquish(&mut self) {
         if self.cx.role == Role::Preparing {
             self.become_secondary();
         }
-        self.leadership.force_election();
+        self.stand_after_relinquish();
+    }
+
+    pub(super) fn stand_after_relinquish(&mut self) {
+        match self.handover.head_start(&self.cx) {
+            Some(wait) => self.leadership.set_timer(
+                &self.cx,
+                &self.subscription,
+                Reason::Prevented { until: self.cx.now + wait },
+            ),
+            None => self.leadership.force_election(),
+        }
     }
 
     /// Handles a Prepare (phase 1a): promises its ballot, or refuses [PROTO-87..91].
@@ -139,6 +150,7 @@ impl Engine {
             {
                 self.initialize();
             }
+            self.leadership.keep_rival(&self.cx, from, &prepare);
             return self.admission.keep_prepare(from, prepare);
         }
         let question =

@@ -181,6 +181,10 @@ impl Checkpointing {
     /// save. Any other replica saves its own.
     pub(super) fn want_copy(&mut self, cx: &Context, at: Decree) {
         if copies_checkpoints(cx) {
+            // A new member may be waiting for the first one.
+            if !self.exists() {
+                self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
+            }
             self.copy_at = Some(at);
             self.query_at = Some(cx.now.max(self.copy_after));
         } else if self.current().0 < at {
@@ -205,7 +209,10 @@ impl Checkpointing {
     /// Without a primary nobody begins, so that somebody can stand for election. A request's checkpoint is taken at its decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
+        // No election may be possible before a new member has copied the first checkpoint.
+        let is_first = !self.exists() && self.wished.is_some() && cx.role != Role::Secondary;
         let is_free = cx.role == Role::Primary
+            || is_first
             || subscription.primary_gives_no_heartbeats(cx)
             || !cx.version.has_primary_cookie();
         cx.settings.takes_turns_to_save() && !has_turn && !is_free && self.held_at.is_none()

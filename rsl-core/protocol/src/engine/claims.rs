@@ -3,7 +3,7 @@
 //! A member may report something wrong: that the set has another configuration, that this replica is behind,
 //! that it has a checkpoint. Proof is only what a majority accepts, or a log or checkpoint that can be fetched.
 //! So the engine acts on a report, and ignores further reports of that kind from that member for a while,
-//! unless the first one proves right. The pause doubles each time.
+//! unless the first one proves right. The pause doubles each time, up to an election delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +17,8 @@ use crate::types::{Decree, Instant, MemberId, Position};
 
 /// The shortest pause after a report.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause, as a multiple of the first one.
-const MAX_PAUSE_FACTOR: u32 = 64;
-/// The same for a replica that is no member. A report disturbs nothing there, and its own disk may be what has failed.
-const IDLE_PAUSE_FACTOR: u32 = 4;
+/// A report that proved wrong is remembered for so many first pauses.
+const MEMORY: u32 = 64;
 /// The operator is informed after this many reports that proved wrong.
 const REPORT_AFTER: u32 = 4;
 /// The most entries in each table. Non-members can add entries too.
@@ -114,7 +112,7 @@ impl Claims {
 
     /// Whether the engine has acted on such a report of this member lately, and it proved wrong.
     pub(super) fn claimed_wrongly(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
-        let forgotten = cx.settings.initialize_retry_interval.max(MIN_PAUSE) * MAX_PAUSE_FACTOR;
+        let forgotten = cx.settings.initialize_retry_interval.max(MIN_PAUSE) * MEMORY;
         let known = self.ignored.get(&(member, subject));
         known.is_some_and(|backoff| cx.now.since(backoff.until) < forgotten)
     }
@@ -131,10 +129,10 @@ impl Claims {
     ) {
         let first = cx.settings.initialize_retry_interval.max(MIN_PAUSE);
         let known = self.ignored.get(&(member, subject));
-        let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MAX_PAUSE_FACTOR);
+        let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MEMORY);
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
-        let factor = if cx.role == Role::Inactive { IDLE_PAUSE_FACTOR } else { MAX_PAUSE_FACTOR };
-        let pause = known.map_or(first, |backoff| (backoff.pause * 2).min(first * factor));
+        // The report may have been right, with a connection that has failed. Then the set has to work soon after that fault.
+        let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
         self.ignored.insert((member, subject), Backoff { times, pause, until: cx.now + pause });
         if self.ignored.len() > MAX_ENTRIES {
             let oldest = self.ignored.iter().min_by_key(|(_, backoff)| backoff.until).map(|(key, _)| *key);

@@ -156,6 +156,9 @@ impl Engine {
     /// ELECT?: no member is ahead of this replica. Stands for election if an election is due and nothing
     /// prevents it [PROTO-62].
     pub(super) fn consider_candidacy(&mut self) {
+        if self.answers_rival() {
+            return;
+        }
         let own_ballot = self.cx.promised.member == self.cx.settings.member;
         if self.leadership.election_is_due(&self.cx) || own_ballot {
             // A replica that takes no more requests leaves leadership to the others [HARD-322].
@@ -165,7 +168,7 @@ impl Engine {
                 RareBranch::StillLed.reached();
             }
             let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.checkpoints.stops_execution();
-            let yields = draining || self.leadership.yields(&self.cx);
+            let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
             if is_able && !yields && !is_led && self.lease.bound_until(&self.cx).is_none() {
                 self.checkpoints.cancel_automatic_save();
                 if self.execution_is_ready() {
@@ -175,6 +178,19 @@ impl Engine {
             self.leadership.defer_election(&self.cx, &self.subscription, self.lease.bound_until(&self.cx));
         }
         self.become_secondary();
+    }
+
+    /// Answers a candidate that has been quicker, in place of standing against it. Returns whether there was one.
+    fn answers_rival(&mut self) -> bool {
+        let can_win = |(_, prepare): &(Origin, Prepare)| {
+            !self.cx.newest_in(&prepare.header).is_behind(&self.cx.newest())
+        };
+        let Some((from, prepare)) = self.leadership.take_rival(&self.cx).filter(can_win) else {
+            return false;
+        };
+        self.become_secondary();
+        self.on_prepare(&from, prepare);
+        true
     }
 
     /// Whether this replica may stand for election. By default it has to execute all passed decrees first
@@ -200,6 +216,9 @@ impl Engine {
         match verdict {
             Some(cookie) => {
                 self.proposer.adopt_cookie(cookie);
+                if self.answers_rival() {
+                    return;
+                }
                 if self.acceptor.cache().is_empty() || self.leadership.is_forced() {
                     self.prepare();
                 } else {

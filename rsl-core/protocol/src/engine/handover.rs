@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::checkpointing::Checkpointing;
-use super::context::{Context, Role};
+use super::context::{Context, Role, Term};
 use super::effect::Destination;
 use super::emitter::Emitter;
 use super::prng::Prng;
@@ -43,6 +43,8 @@ pub(super) struct Handover {
     asked: Option<(Instant, Duration)>,
     /// When an operator had it take over, as long as that election or the term from it lasts.
     named_at: Option<Instant>,
+    /// The member that the primary of this term has named when it gave up its leadership.
+    heir: Option<(Term, MemberId)>,
 }
 
 /// The voting member with the highest hash. The members of each set have their own addresses, so the sets choose independently. A
@@ -101,6 +103,19 @@ impl Handover {
 
     pub(super) const fn take_named(&mut self) -> Option<MemberId> {
         self.wanted.take()
+    }
+
+    pub(super) fn note_successor(&mut self, cx: &Context, member: MemberId) {
+        self.heir = Some((cx.term(), member));
+    }
+
+    /// How long this replica leaves the election to the member that its primary has named. Candidates that stand at the same moment
+    /// can keep each other waiting [V7-57].
+    pub(super) fn head_start(&self, cx: &Context) -> Option<Duration> {
+        let (_, heir) = self
+            .heir
+            .filter(|(term, heir)| *term == cx.term() && cx.is_voter(*heir) && *heir != cx.settings.member)?;
+        Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(heir))
     }
 
     /// The primary has told this replica to take over. Unless spreading explains that, an operator has wanted it.

@@ -16,9 +16,11 @@ use self::traffic::Traffic;
 use super::context::{Context, Role, is_due};
 use super::effect::{Question, QuestionId};
 use super::emitter::Emitter;
+use super::input::Origin;
 use super::proposer::Proposer;
 use super::subscription::Subscription;
 use crate::types::{Instant, MemberId};
+use crate::wire::Prepare;
 
 pub(super) use candidacy::Candidacy;
 pub(super) use quorum_check::Tenure;
@@ -27,7 +29,7 @@ pub(super) use timer::Reason;
 /// The pause before AttemptPromotion is tried again [HARD-332].
 const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
-/// The longest pause after a failure as primary, as a multiple of the first one.
+/// After a failure as primary, so many pauses is the longest wait for others that never fetch its entries.
 const MOST_PAUSES: u32 = 16;
 
 /// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
@@ -43,15 +45,6 @@ struct Promotion {
     is_asked: bool,
 }
 
-/// The last term in which this replica has failed as primary.
-#[derive(Clone, Copy, Debug)]
-struct Failure {
-    ballot: u32,
-    at: Instant,
-    /// For this time it stands for election only when it is told to.
-    pause: Duration,
-}
-
 /// The timers, the candidacy and the quorum check of this replica.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
@@ -62,10 +55,13 @@ pub(super) struct Leadership {
     is_forced: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,
-    failure: Option<Failure>,
+    /// When this replica has last failed as primary.
+    failed_at: Option<Instant>,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
     status_round_at: Option<Instant>,
+    /// The highest Prepare that has arrived during a status round, with its time.
+    rival: Option<(Origin, Prepare, Instant)>,
     /// The question CanBecomePrimary that the application has not answered. A change of role or configuration voids it.
     question: Option<QuestionId>,
     /// The state of a candidate; set only if the role is Preparing.
@@ -123,20 +119,14 @@ impl Leadership {
 
     /// This primary gets nothing done. It would win the next election too, because it is ahead and knows first.
     pub(super) fn yield_to_others(&mut self, cx: &Context) {
-        let (ballot, first) = (cx.promised.id, 2 * cx.majority_timeout());
-        let pause = match self.failure.filter(|last| cx.now.since(last.at) < last.pause + 2 * first) {
-            Some(last) if last.ballot == ballot => last.pause,
-            // Nobody else has stood since its last failure: the others may have longer timers.
-            Some(last) if last.ballot + 1 == ballot => (last.pause * 2).min(first * MOST_PAUSES),
-            Some(_) | None => first,
-        };
-        self.failure = Some(Failure { ballot, at: cx.now, pause });
+        self.failed_at = Some(cx.now);
     }
 
-    pub(super) fn yields(&self, cx: &Context) -> bool {
-        self.failure.is_some_and(|last| cx.now.since(last.at) < last.pause)
-            && !self.is_forced
-            && !cx.decides_alone()
+    /// Whether it leaves the election to the others: until their timers have run out, and then while a majority has not been able to
+    /// fetch what it has proposed. A member that cannot deliver an entry would otherwise win with it again and again [V7-57].
+    pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
+        let pause = 2 * cx.majority_timeout() * if is_alone_ahead { MOST_PAUSES } else { 1 };
+        self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
     /// Starts another status round if AttemptPromotion has not led to a candidacy yet.
@@ -207,6 +197,22 @@ impl Leadership {
 
     pub(super) fn status_round_is_due(&self, cx: &Context) -> bool {
         is_due(self.status_round_at, cx.now)
+    }
+
+    pub(super) fn keep_rival(&mut self, cx: &Context, from: &Origin, prepare: &Prepare) {
+        self.rival.take_if(|(_, known, at)| {
+            known.header.ballot <= prepare.header.ballot || cx.now.since(*at) >= cx.election_delay
+        });
+        self.rival.get_or_insert_with(|| (*from, prepare.clone(), cx.now));
+    }
+
+    /// A Prepare that the status round has kept this replica from answering, if its candidate may still be waiting [V7-57].
+    pub(super) fn take_rival(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
+        let (from, prepare, at) = self.rival.take()?;
+        let is_open =
+            prepare.header.ballot > cx.promised && prepare.header.configuration == cx.configuration.number;
+        (is_open && cx.now.since(at) < cx.settings.prepare_retry_interval.max(cx.election_delay))
+            .then_some((from, prepare))
     }
 
     /// Asks the application whether this replica may become primary.

@@ -181,6 +181,17 @@ impl Learner {
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
+    /// Whether this replica has proposed its newest vote, and the answers of this round show no majority that has it.
+    pub(super) fn is_alone_ahead(&self, cx: &Context) -> bool {
+        let own = cx.newest();
+        let lacks_it = |theirs: &Newest| {
+            theirs.is_behind(&own) || (!own.is_linked && theirs.position.is_lower(&own.position))
+        };
+        let has_it = |answer: &&Answer| cx.is_voter(answer.member) && !lacks_it(&answer.newest);
+        cx.accepted.ballot().member == cx.settings.member
+            && self.answers.values().filter(has_it).count() < cx.others_needed()
+    }
+
     /// The age of the youngest vote in the answers.
     pub(super) fn youngest_vote(&self) -> Duration {
         let youngest = self.answers.values().map(|answer| answer.received_ago).min();

@@ -1,6 +1,7 @@
 //! How far the members have executed, as a primary sees it. A successor has to execute all chosen decrees before it leads.
 //!
-//! So a primary whose own execution stands still makes way for a member that is further. And while every secondary is more than an
+//! So a primary whose own execution stands still or falls behind makes way for a member that is further.
+//! And while every secondary is more than an
 //! election delay behind the primary, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
 //! again, the primary proposes two for each, until that no longer holds a request back.
 
@@ -40,6 +41,10 @@ pub(super) struct Pace {
     members: BTreeMap<MemberId, Execution>,
     /// What the primary had executed at each heartbeat since one election delay ago, and at the last one before.
     marks: VecDeque<(Instant, Decree)>,
+    /// What had passed at each heartbeat since one majority timeout ago, and at the last one before.
+    backlog: VecDeque<(Instant, Decree)>,
+    /// The member that was last asked to take over because of the backlog.
+    asked: Option<MemberId>,
     /// Set while the writes are slowed.
     brake: Option<Brake>,
 }
@@ -57,6 +62,33 @@ impl Pace {
             && self.members.iter().any(|(member, known)| {
                 known.executed > cx.executed || (cx.follows(*member) && !reports(*member))
             })
+    }
+
+    /// Whether a member has executed nearly as much as this primary, as far as it has said that.
+    pub(super) fn is_near(&self, member: MemberId) -> bool {
+        self.members
+            .get(&member)
+            .is_some_and(|known| self.marks.front().is_none_or(|(_, due)| known.executed >= *due))
+    }
+
+    /// Looks at the age of the own backlog at each heartbeat. Returns a member that has executed what has waited here for a whole
+    /// majority timeout. Its application may decline to lead, so the members take turns [V7-57].
+    pub(super) fn better_primary(&mut self, cx: &Context) -> Option<MemberId> {
+        self.backlog.push_back((cx.now, cx.passed));
+        let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.majority_timeout();
+        while self.backlog.get(1).is_some_and(is_old) {
+            self.backlog.pop_front();
+        }
+        self.backlog.front().filter(|mark| is_old(mark) && mark.1 > cx.executed)?;
+        // One that is nearly as slow would hand back.
+        let (_, recent) =
+            self.backlog.iter().rfind(|(at, _)| cx.now.since(*at) >= cx.majority_timeout() / 2)?;
+        let able =
+            self.members.iter().filter(|(member, known)| known.executed >= *recent && cx.follows(**member));
+        let member = able.map(|(member, _)| *member).min_by_key(|member| Some(*member) <= self.asked)?;
+        self.asked = Some(member);
+        self.backlog.clear();
+        self.asked
     }
 
     /// Takes what a member says in the answer to a heartbeat.

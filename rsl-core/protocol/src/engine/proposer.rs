@@ -76,7 +76,7 @@ pub(super) struct Proposer {
     /// This primary gets nothing done. It proposes nothing and gives no signs of life, so that the others may elect a successor.
     is_stalled: bool,
     /// Nothing from the queue is proposed before the history has its identity [V7-26].
-    awaits_identity: bool,
+    awaits_identity: Option<Instant>,
     /// The mean length of the last votes with requests.
     usual_len: u64,
     /// The writes are slowed, so votes do not grow beyond that length. Larger ones would undo it.
@@ -127,12 +127,12 @@ impl Proposer {
         self.is_stalled = yes;
     }
 
-    pub(super) const fn await_identity(&mut self, yes: bool) {
-        self.awaits_identity = yes;
+    pub(super) const fn await_identity(&mut self, since: Option<Instant>) {
+        self.awaits_identity = since;
     }
 
     pub(super) const fn awaits_identity(&self) -> bool {
-        self.awaits_identity
+        self.awaits_identity.is_some()
     }
 
     /// Returns whether the writes were slowed before.
@@ -140,9 +140,12 @@ impl Proposer {
         mem::replace(&mut self.is_slowed, yes)
     }
 
-    /// Since when a vote waits while none is chosen and no bytes move.
+    /// Since when a vote waits while none is chosen and no bytes move, or requests wait for the identity, which a disk that hangs
+    /// never stores.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
-        let since = self.waits_since().filter(|_| !cx.decides_alone())?;
+        let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
+        let since = self.waits_since().filter(|_| !cx.decides_alone());
+        let Some(since) = since.filter(|_| for_identity.is_none()) else { return for_identity };
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
@@ -247,6 +250,7 @@ impl Proposer {
 
     /// This replica has won an election. The application starts no decree before the first vote is chosen [PROTO-129].
     pub(super) fn begin_term(&mut self, cx: &Context, out: &mut Emitter) {
+        self.awaits_identity = self.awaits_identity.and(Some(cx.now));
         self.outstanding.clear();
         (self.chosen_at, self.taken) = (None, Taken::default());
         self.fence = cx.accepted.decree().next();

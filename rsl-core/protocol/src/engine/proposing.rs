@@ -85,8 +85,23 @@ impl Engine {
             self.tell_places(vote.decree(), shares);
             if vote.relinquish() {
                 self.end_forwarding();
+                self.name_successor();
             }
             self.propose(vote, proposal);
+        }
+    }
+
+    /// Names the voter that can lead soonest, before the vote that gives up the leadership leaves [V7-57].
+    fn name_successor(&mut self) {
+        let (cx, pace) = (&self.cx, &self.pace);
+        let has_acknowledged = |member| {
+            cx.peers.get(&member).and_then(|peer| peer.vote).is_some_and(|vote| vote.decree >= cx.passed)
+        };
+        let candidates = cx.voters().filter(|member| cx.follows(*member));
+        let best =
+            candidates.min_by_key(|member| (!pace.is_near(*member), !has_acknowledged(*member), *member));
+        if let Some(member) = best.filter(|_| cx.voting_peers > 1) {
+            self.out.send(cx, Destination::AllPeers, Named::Successor(cx.term_header(), member));
         }
     }
 
@@ -256,6 +271,11 @@ impl Engine {
             self.pace.review(&self.cx)
         } else {
             self.pace.release()
+        }
+        if let Some(member) = self.pace.better_primary(&self.cx) {
+            RareBranch::BacklogHandedOver.reached();
+            tracing::warn!(%member, "the application on this primary falls behind: it hands over (see docs/RECOVERY.md#the-application-is-slow-or-hangs)");
+            self.handover.name_successor(member);
         }
         if !self.proposer.set_slowed(self.pace.is_braking()) && self.pace.is_braking() {
             self.out.report(Report::NoSuccessorNear);

@@ -36,6 +36,7 @@ macro_rules! subscriber_message {
             | Named::ForwardRepeated(..)
             | Named::ForwardRefused(..)
             | Named::ForwardsEnded(..)
+            | Named::Successor(..)
     };
 }
 
@@ -67,6 +68,7 @@ impl Engine {
             }
             // The node around the engine takes these.
             Named::Summary(..)
+            | Named::MemberNote(..)
             | Named::Reminder(..)
             | Named::ServiceReport(..)
             | Named::ServiceAnswer(..) => {}
@@ -170,6 +172,7 @@ impl Engine {
             | Named::Inquiry(..)
             | Named::Receipt(..)
             | Named::Summary(..)
+            | Named::MemberNote(..)
             | Named::Reminder(..)
             | Named::ServiceReport(..)
             | Named::ServiceAnswer(..)
@@ -368,6 +371,7 @@ impl Engine {
             }
             _ if sender != self.cx.promised.member => {}
             Named::Heartbeat(_, heartbeat) => self.on_heartbeat(heartbeat),
+            Named::Successor(_, member) => self.handover.note_successor(&self.cx, member),
             Named::Chosen(_, decree) => self.window.hear_chosen(Position::new(decree, self.cx.promised)),
             receipt => self.forwarder.on_receipt(&self.cx, receipt),
         }

@@ -119,7 +119,7 @@ impl Engine {
             Event::StateArrived => self.cx.lacks_state = false,
             Event::FastFailoverOff => self.cx.settings.fast_failover = false,
             Event::HeartbeatInterval(interval) => self.cx.settings.heartbeat_interval = interval,
-            Event::AwaitsIdentity(yes) => self.proposer.await_identity(yes),
+            Event::AwaitsIdentity(yes) => self.proposer.await_identity(yes.then_some(self.cx.now)),
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.
@@ -189,7 +189,7 @@ impl Engine {
         match answer {
             Answer::Accept(accept) => {
                 if self.acceptor.on_consent(&self.cx, &mut self.out, question, accept) {
-                    self.leadership.force_election();
+                    self.stand_after_relinquish();
                 }
             }
             Answer::MayLead(verdict) => self.on_may_lead(question, verdict),

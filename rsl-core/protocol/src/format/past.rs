@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::DirectoryRecord;
 use super::identity::{MAX_MEMBERS, MAX_SIZE};
-use crate::types::{Ballot, Configuration, Decree, Position};
+use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::codec::Reader;
 use crate::wire::{DecodeError, ListHash};
 
@@ -28,6 +28,8 @@ pub struct Past {
     pub resumes_pipelining: bool,
     /// The number of the highest ballot that this library has logged here. `None` with pipelining, which excludes legacy [V7-48].
     pub highest_ballot: Option<u32>,
+    /// What the other members have announced when they were last heard. See [`features_of`](Self::features_of) [V7-56].
+    pub releases: Vec<u32>,
     /// The hash of the committed history after some decrees, in ascending order. The hash begins at the first one [V7-47].
     pub history: Vec<(Decree, u64)>,
 }
@@ -61,9 +63,24 @@ impl Past {
         is_first_vote || has_new_list
     }
 
+    /// An entry of `releases`: three bytes of the checksum of the id, and the lowest byte of the features.
+    #[must_use]
+    pub fn release(member: MemberId, features: u64) -> u32 {
+        let [a, b, c, ..] = crate::wire::checksum(member.as_bytes()).to_le_bytes();
+        u32::from_le_bytes([features.to_le_bytes()[0], a, b, c])
+    }
+
+    /// The first eight feature bits of a member, if it was ever heard.
+    #[must_use]
+    pub fn features_of(&self, member: MemberId) -> Option<u64> {
+        let name = Past::release(member, 0);
+        self.releases.iter().find(|entry| *entry & !0xFF == name).map(|entry| u64::from(entry & 0xFF))
+    }
+
     pub(super) fn put(&self, out: &mut BytesMut) {
         let (decree, ballot) = self.founded_at.unwrap_or_default();
         let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
+        let releases = &self.releases[..self.releases.len().min(MAX_MEMBERS)];
         let flags = [
             self.founded_at.is_some(),
             self.has_met_history,
@@ -71,6 +88,7 @@ impl Past {
             self.is_cleaned,
             self.resumes_pipelining,
             self.highest_ballot.is_some(),
+            !releases.is_empty(),
         ];
         out.put_u8(flags.iter().rev().fold(0, |all, flag| all << 1 | u8::from(*flag)));
         out.put_u32_le(self.voted_in);
@@ -79,7 +97,7 @@ impl Past {
         out.put_u64_le(list.len() as u64);
         list.iter().for_each(|entry| out.put_u64_le(*entry));
         // Beside many members, the oldest hashes after the first have no room.
-        let room = (MAX_SIZE - out.len() - 20) / 16;
+        let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len()) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);
         for (decree, hash) in self.history.iter().take(1).chain(self.history.iter().skip(1 + excess)) {
@@ -87,6 +105,10 @@ impl Past {
             out.put_u64_le(*hash);
         }
         self.highest_ballot.into_iter().for_each(|ballot| out.put_u32_le(ballot));
+        if let Ok(count @ 1..) = u8::try_from(releases.len()) {
+            out.put_u8(count);
+            releases.iter().for_each(|entry| out.put_u32_le(*entry));
+        }
     }
 
     pub(super) fn read(from: &mut Reader<'_>) -> Result<Past, DecodeError> {
@@ -106,6 +128,9 @@ impl Past {
             is_cleaned: flags & 8 != 0,
             resumes_pipelining: flags & 16 != 0,
             highest_ballot: (flags & 32 != 0).then(|| from.u32("highest ballot")).transpose()?,
+            releases: (0..if flags & 64 == 0 { 0 } else { from.u8("releases")? })
+                .map(|_| from.u32("release"))
+                .collect::<Result<_, _>>()?,
             history,
         })
     }
@@ -126,6 +151,7 @@ impl DirectoryRecord {
             resumes_pipelining: past.resumes_pipelining,
             highest_ballot: past.highest_ballot,
             is_cleaned: past.is_cleaned,
+            releases: past.releases.clone(),
             ..Past::default()
         };
         let is_prepared = if *past == kept {

@@ -87,6 +87,12 @@ branches! {
     Throttled,
     /// A primary prepares in place above the promise of a member.
     Outbid,
+    /// A primary whose execution has fallen behind hands over to a member that has kept up.
+    BacklogHandedOver,
+    /// A primary changes the members on the way to the wanted ones.
+    ChangedForWish,
+    /// A primary that is not among the wanted voters hands over first.
+    LeftForWish,
     /// A vote is sent again on a new connection.
     SentAgain,
     /// A connection is replaced, because its questions get no answer.

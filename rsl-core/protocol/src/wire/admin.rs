@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
-use super::parcel::Field;
-use super::{DecodeError, EncodeError, ServiceReport};
+use super::parcel::{Field, bodies};
+use super::{DecodeError, EncodeError, Obstacle, ServiceReport};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 
 /// The first bytes. No message of the learn port begins so.
@@ -75,6 +75,18 @@ pub enum Request {
     TakeState(MemberId),
     /// Has the primary set the time of the set to that of a majority of the clocks.
     ResetTime,
+    /// Changes the wanted members, at any member. It is answered with [`Wanted`] when the wish is recorded or fulfilled. After a
+    /// few seconds it is answered with [`Answer::Waits`], and has to be repeated.
+    Wish {
+        /// What changes.
+        edit: Edit,
+        /// It was sent before, so it may be fulfilled already.
+        is_repeated: bool,
+    },
+    /// Answers with [`Wanted`]. It needs no permission, like [`Describe`](Request::Describe).
+    Wanted,
+    /// Continues the [`Copy`](Request::Copy) of a member whose connection was reset, after so many bytes of the answer [XFER-55].
+    Resume(u64),
 }
 
 /// One change of the members.
@@ -91,6 +103,8 @@ pub enum Edit {
     Demote(MemberId),
     /// Gives a member the address of this node. Whether the member votes does not change.
     Move(Node),
+    /// Makes these the members.
+    Set(Vec<Node>),
 }
 
 /// What a replica answers.
@@ -111,6 +125,26 @@ pub enum Answer {
     State(Decree, u32, MemberSet),
     /// To [`Request::Findings`].
     Findings(Box<Findings>),
+    /// To [`Request::Wanted`].
+    Wanted(Box<Wanted>),
+    /// A wish is not recorded yet.
+    Waits(Obstacle),
+    /// A wish has ended.
+    Refused(Obstacle),
+}
+
+bodies! {
+    /// The members of a set, and the ones that an operator wants.
+    pub struct Wanted {
+        /// The number of the configuration that the replica has executed.
+        pub configuration: u32,
+        /// The members of that.
+        pub members: MemberSet,
+        /// The wish that it records.
+        pub wanted: Option<MemberSet>,
+        /// What that waits for.
+        pub obstacle: Option<Obstacle>,
+    }
 }
 
 /// What a replica has executed, and where it knows members to differ.
@@ -196,6 +230,13 @@ fn frame(
     Ok(out.freeze())
 }
 
+fn field_frame(kind: u8, field: &impl Field) -> Result<Bytes, EncodeError> {
+    frame(kind, |out| {
+        field.put(out);
+        Ok(())
+    })
+}
+
 /// Returns the kind, and a reader of the fields.
 fn open(bytes: &Bytes) -> Result<(u8, Reader<'_>), DecodeError> {
     let mut reader = Reader::new(bytes);
@@ -213,18 +254,43 @@ fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(String::from_utf8_lossy(&reader.take("text", length)?).into_owned())
 }
 
-/// A node travels as a set with one member.
-fn put_node(node: &Node, out: &mut BytesMut) -> Result<(), EncodeError> {
-    encode_member_set(
-        &MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() },
-        LAYOUT,
-        CookieLimit::Enforced,
-        out,
-    )
-}
+impl Edit {
+    const fn kind(&self) -> u8 {
+        match self {
+            Edit::Add(_) => 2,
+            Edit::Promote(_) => 3,
+            Edit::Remove(_) => 4,
+            Edit::Demote(_) => 14,
+            Edit::Move(_) => 15,
+            Edit::Set(_) => 16,
+        }
+    }
 
-fn node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
-    reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes.pop().ok_or(DecodeError::BadLength(0))
+    /// A node travels as a set with one member.
+    fn put(&self, out: &mut BytesMut) -> Result<(), EncodeError> {
+        let nodes = match self {
+            Edit::Promote(id) | Edit::Remove(id) | Edit::Demote(id) => {
+                return put_member_id(*id, LAYOUT, out);
+            }
+            Edit::Add(node) | Edit::Move(node) => vec![node.clone()],
+            Edit::Set(nodes) => nodes.clone(),
+        };
+        encode_member_set(&MemberSet { nodes, cookie: Bytes::new() }, LAYOUT, CookieLimit::Enforced, out)
+    }
+
+    fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Edit, DecodeError> {
+        let nodes = |reader: &mut Reader<'_>| Ok(reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes);
+        let node = |reader: &mut Reader<'_>| nodes(reader)?.pop().ok_or(DecodeError::BadLength(0));
+        Ok(match kind {
+            2 => Edit::Add(node(reader)?),
+            3 => Edit::Promote(reader.member_id(LAYOUT)?),
+            4 => Edit::Remove(reader.member_id(LAYOUT)?),
+            14 => Edit::Demote(reader.member_id(LAYOUT)?),
+            15 => Edit::Move(node(reader)?),
+            16 => Edit::Set(nodes(reader)?),
+            other => return Err(DecodeError::UnknownId(other.into())),
+        })
+    }
 }
 
 impl Request {
@@ -254,27 +320,18 @@ impl Request {
     /// # Errors
     /// If a host name is too long.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
-        let change = |kind, force: bool, member: &dyn Fn(&mut BytesMut) -> Result<(), EncodeError>| {
-            frame(kind, |out| {
-                out.put_u8(force.into());
-                member(out)
-            })
-        };
         match self {
             Request::Describe => frame(1, |_| Ok(())),
-            Request::Change { edit: Edit::Add(node), force } => change(2, *force, &|out| put_node(node, out)),
-            Request::Change { edit: Edit::Move(node), force } => {
-                change(15, *force, &|out| put_node(node, out))
-            }
-            Request::Change { edit: Edit::Demote(id), force } => {
-                change(14, *force, &|out| put_member_id(*id, LAYOUT, out))
-            }
-            Request::Change { edit: Edit::Promote(id), force } => {
-                change(3, *force, &|out| put_member_id(*id, LAYOUT, out))
-            }
-            Request::Change { edit: Edit::Remove(id), force } => {
-                change(4, *force, &|out| put_member_id(*id, LAYOUT, out))
-            }
+            Request::Change { edit, force } => frame(edit.kind(), |out| {
+                out.put_u8((*force).into());
+                edit.put(out)
+            }),
+            Request::Wish { edit, is_repeated } => frame(17, |out| {
+                out.put_slice(&[(*is_repeated).into(), edit.kind()]);
+                edit.put(out)
+            }),
+            Request::Wanted => frame(18, |_| Ok(())),
+            Request::Resume(offset) => field_frame(19, offset),
             Request::Transfer(id) => frame(5, |out| put_member_id(*id, LAYOUT, out)),
             Request::Checkpoint(decree) => frame(6, |out| {
                 out.put_u64_le(decree.0);
@@ -317,14 +374,17 @@ impl Request {
     /// If they are malformed, or of an unknown kind.
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
-        let force = matches!(kind, 2..=4 | 14 | 15) && reader.u8("force")? != 0;
         Ok(match kind {
             1 => Request::Describe,
-            2 => Request::Change { edit: Edit::Add(node(&mut reader)?), force },
-            14 => Request::Change { edit: Edit::Demote(reader.member_id(LAYOUT)?), force },
-            15 => Request::Change { edit: Edit::Move(node(&mut reader)?), force },
-            3 => Request::Change { edit: Edit::Promote(reader.member_id(LAYOUT)?), force },
-            4 => Request::Change { edit: Edit::Remove(reader.member_id(LAYOUT)?), force },
+            2..=4 | 14..=16 => {
+                Request::Change { force: reader.u8("force")? != 0, edit: Edit::read(kind, &mut reader)? }
+            }
+            17 => Request::Wish {
+                is_repeated: reader.u8("repeated")? != 0,
+                edit: Edit::read(reader.u8("kind of the edit")?, &mut reader)?,
+            },
+            18 => Request::Wanted,
+            19 => Request::Resume(reader.u64("offset")?),
             5 => Request::Transfer(reader.member_id(LAYOUT)?),
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
             8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
@@ -381,6 +441,9 @@ impl Answer {
                 findings.put(out);
                 Ok(())
             }),
+            Answer::Wanted(wanted) => field_frame(8, &**wanted),
+            Answer::Waits(obstacle) => field_frame(9, obstacle),
+            Answer::Refused(obstacle) => field_frame(10, obstacle),
             Answer::File(length) => frame(5, |out| {
                 out.put_u64_le(*length);
                 Ok(())
@@ -406,6 +469,9 @@ impl Answer {
                 reader.member_set(LAYOUT, CookieLimit::OwnLog)?,
             ),
             7 => Answer::Findings(Box::new(Findings::read(&mut reader)?)),
+            8 => Answer::Wanted(Box::new(Field::read(&mut reader)?)),
+            9 => Answer::Waits(Field::read(&mut reader)?),
+            10 => Answer::Refused(Field::read(&mut reader)?),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }
@@ -469,109 +535,4 @@ impl Description {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Checks that the bytes give the value back, and that each shorter part is an error.
-    fn round_trip<T: PartialEq + std::fmt::Debug>(
-        value: &T,
-        bytes: &Bytes,
-        decode: fn(&Bytes) -> Result<T, DecodeError>,
-    ) {
-        assert_eq!(size(bytes.first_chunk().unwrap(), MAX_ANSWER), Ok(bytes.len()));
-        assert_eq!(&decode(bytes).unwrap(), value);
-        assert!((0..bytes.len()).all(|end| decode(&bytes.slice(..end)).is_err()), "{value:?}");
-    }
-
-    /// [XFER-52]
-    #[test]
-    fn an_earlier_release_reads_a_copy_as_the_request_that_it_knows() {
-        for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
-            let bytes = Request::copy(at_least, Duration::from_secs(5), true).encode().unwrap();
-            assert_eq!(
-                Request::decode(&bytes),
-                Ok(Request::Copy { at_least, pause_ms: 1250, is_spare: true })
-            );
-            assert!(Request::decode(&bytes.slice(..bytes.len() - 1)).is_err());
-            assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0, 1]].concat());
-        }
-    }
-
-    /// [V7-45]
-    #[test]
-    fn the_identity_of_the_set_follows_the_fields_of_a_copy() {
-        let copy = Request::copy(Some(Decree(9)), Duration::from_secs(5), true);
-        let within = copy.clone().within(SetId::from_bytes([7; 16]));
-        let bytes = within.encode().unwrap();
-        assert_eq!(bytes[HEAD..], [&copy.encode().unwrap()[HEAD..], &[7; 16]].concat());
-        assert_eq!(Request::decode(&bytes), Ok(within));
-    }
-
-    #[test]
-    fn requests_and_answers_come_back_whole_or_not_at_all() {
-        let id: MemberId = "a b".parse().unwrap();
-        let node = Node {
-            id,
-            ip: [10, 0, 0, 1].into(),
-            rsl_port: 1,
-            learn_port: 7,
-            app_port: 0,
-            host_name: "h".into(),
-        };
-        let edits = [
-            Edit::Add(node.voting(false)),
-            Edit::Promote(id),
-            Edit::Remove(id),
-            Edit::Demote(id),
-            Edit::Move(node.clone()),
-        ];
-        let changes = edits
-            .into_iter()
-            .zip([true, false, true, true, true])
-            .map(|(edit, force)| Request::Change { edit, force });
-        for request in changes.chain([
-            Request::Describe,
-            Request::Transfer(id),
-            Request::Checkpoint(Decree(9)),
-            Request::State(Decree(9)),
-            Request::Backup,
-            Request::CopyCheckpoint(Decree(9)),
-            Request::Findings,
-            Request::Check,
-            Request::TakeState(id),
-            Request::ResetTime,
-        ]) {
-            round_trip(&request, &request.encode().unwrap(), Request::decode);
-        }
-        let description = Description {
-            member: id,
-            configuration: 2,
-            members: MemberSet { nodes: vec![node], cookie: "c".into() },
-            accepted: Decree(5),
-            passed: Decree(4),
-            unready: "why".into(),
-            admin: "tls".into(),
-            followers: vec![(id, Decree(3))],
-            ..Description::default()
-        };
-        for answer in [
-            Answer::Description(Box::new(description)),
-            Answer::Done,
-            Answer::NotPrimary,
-            Answer::Failed("é".into()),
-            Answer::File(8),
-        ] {
-            round_trip(&answer, &answer.encode().unwrap(), Answer::decode);
-        }
-        let findings = Answer::Findings(Box::new(Findings {
-            requests: vec![(Decree(2), 3)],
-            service: Some(ServiceReport { digests: vec![(Decree(4), 5)], ..ServiceReport::default() }),
-            differences: "which".into(),
-            has_stopped: true,
-            ..Findings::default()
-        }));
-        assert_eq!(Answer::decode(&findings.encode().unwrap()), Ok(findings));
-        assert!(size(b"RSLADMIN\x01\x10\0\0", 4096).is_err());
-        assert!(size(b"RSLADMIX\x01\0\0\0", 4096).is_err());
-    }
-}
+mod tests;

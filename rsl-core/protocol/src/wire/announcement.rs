@@ -101,6 +101,8 @@ impl Announcement {
     pub const OPERATIONS: u64 = 8;
     /// The feature bit of replicas that send and know [receipts](super::Named::Receipt).
     pub const RECEIPTS: u64 = 16;
+    /// The feature bit of replicas that know [wishes](super::Named::MemberNote) for other members.
+    pub const WISHES: u64 = 32;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::parcel::bodies;
-use super::{Refusal, Statement};
-use crate::types::{CommandPosition, Decree, Instant};
+use super::{Obstacle, Refusal, Statement};
+use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 bodies! {
     /// What a primary tells a subscribed secondary several times in each election delay.
@@ -91,6 +91,35 @@ bodies! {
         pub client_address: Option<Bytes>,
         /// Its configuration and its history.
         pub statement: Option<Statement>,
+    }
+
+    /// What the members tell each other several times a second while an operator wants other members [V7-56].
+    #[non_exhaustive]
+    pub struct MemberNote {
+        /// The number of the configuration that the sender has executed. The other fields hold for that.
+        pub configuration: u32,
+        /// The sender may vote, and has applied nearly everything.
+        pub is_ready: bool,
+        /// A caller waits at the sender, which therefore wants notes in return.
+        pub is_asking: bool,
+        /// For the primary: what that caller wants.
+        pub offer: Option<WishOffer>,
+        /// From the primary: what the wish waits for.
+        pub obstacle: Option<Obstacle>,
+        /// The member whose offer that is, unless it is the recorded wish.
+        pub obstacle_of: Option<MemberId>,
+    }
+
+    /// The members that a caller wants. It stands inside another body, so it cannot grow.
+    pub struct WishOffer {
+        /// They have the cookie of the application.
+        pub members: MemberSet,
+        /// The wish is recorded even if the new voters have no working majority.
+        pub is_patient: bool,
+        /// The change is made even then.
+        pub is_forced: bool,
+        /// The features that the new members have announced.
+        pub newcomers: Vec<(MemberId, u64)>,
     }
 
     /// What a member that runs a `Replicated` tells each of the others about its application and its clock.

@@ -42,11 +42,13 @@ mod parcel;
 mod statement;
 mod traits;
 mod vote;
+mod wish;
 
 pub use announcement::{Announcement, LaneAddress, Standing};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{
-    BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, ServiceReport, Summary,
+    BatchId, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport, Summary,
+    WishOffer,
 };
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
 pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};
@@ -67,6 +69,7 @@ pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header
 pub use statement::{HistorySample, ListHash, Refusal, Statement};
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};
+pub use wish::Obstacle;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -20,7 +20,7 @@
 //! messages have a fixed layout: send a parcel beside them.
 
 use super::bodies::{
-    BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, ServiceReport, Summary,
+    BatchId, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport, Summary,
 };
 use super::numbered::{self, InquiryResponse, ReadIndexResponse};
 use super::traits::{INQUIRY_RESPONSE, PARCEL, PROMPT_QUERY};
@@ -28,7 +28,7 @@ use super::{
     Bootstrap, DecodeError, Header, Join, Message, MessageId, MessageTraits, Prepare, PrepareAccepted,
     StatusResponse, Vote, parcel,
 };
-use crate::types::{Ballot, Decree};
+use crate::types::{Ballot, Decree, MemberId};
 
 /// Makes [`Named`], [`Kind`] and the conversions from the table below.
 macro_rules! messages {
@@ -254,6 +254,10 @@ messages! {
         12 => ServiceReport(ServiceReport): PARCEL,
         /// The same, in answer to a report that asks for it.
         13 => ServiceAnswer(ServiceReport): MessageTraits { is_answer: true, ..PARCEL },
+        /// How far the sender is on the way to the members that an operator wants.
+        14 => MemberNote(MemberNote): PARCEL,
+        /// The primary is about to give up its leadership, and this member stands first.
+        15 => Successor(MemberId): PARCEL,
     }
     others {
         /// A learner, or a member that lacks the application's state, has logged a vote. It counts for no majority, and its ballot

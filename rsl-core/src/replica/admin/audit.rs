@@ -28,7 +28,12 @@ impl Audit {
         let line = line(sender, request);
         let is_repeated = std::mem::replace(&mut *self.last.lock(), line.clone()) == line;
         // The tool asks for a checkpoint ten times a second until it exists.
-        if !(is_repeated && matches!(request, Request::Checkpoint(_) | Request::CopyCheckpoint(_))) {
+        if !(is_repeated
+            && matches!(
+                request,
+                Request::Checkpoint(_) | Request::CopyCheckpoint(_) | Request::Wish { is_repeated: true, .. }
+            ))
+        {
             tracing::info!("administration accepted: {line}");
         }
     }
@@ -37,6 +42,8 @@ impl Audit {
 /// Logs why an accepted request was not carried out.
 pub(super) fn outcome(sender: &Requester, request: &Request, answer: &Answer) {
     if let Answer::Failed(why) = answer {
+        tracing::warn!("administration refused or failed: {}: {}", line(sender, request), Escaped(why));
+    } else if let Answer::Refused(why) = answer {
         tracing::warn!("administration refused or failed: {}: {}", line(sender, request), Escaped(why));
     } else if *answer == Answer::NotPrimary {
         tracing::info!("administration refused: {}: this replica is not the primary", line(sender, request));
@@ -49,6 +56,7 @@ fn line(sender: &Requester, request: &Request) -> String {
         Request::Change { edit, force } => {
             format!("{}{}", change(edit), if *force { ", by force" } else { "" })
         }
+        Request::Wish { edit, .. } => change(edit),
         Request::Transfer(id) => format!("transfer leadership to member {id:?}"),
         Request::Checkpoint(decree) => format!("save a checkpoint of decree {decree}"),
         Request::CopyCheckpoint(decree) => format!("copy a checkpoint of decree {decree}"),
@@ -69,6 +77,11 @@ fn change(edit: &Edit) -> String {
     match edit {
         Edit::Add(node) => format!("add member {:?} at {}", node.id, place(node)),
         Edit::Move(node) => format!("move member {:?} to {}", node.id, place(node)),
+        Edit::Set(nodes) => {
+            let each: Vec<String> =
+                nodes.iter().map(|node| format!("{:?} at {}", node.id, place(node))).collect();
+            format!("make these the members: {}", each.join(", "))
+        }
         Edit::Promote(id) => format!("promote member {id:?}"),
         Edit::Demote(id) => format!("demote member {id:?}"),
         Edit::Remove(id) => format!("remove member {id:?}"),

@@ -1,51 +1,157 @@
-//! Shows the receiver of a state that its source runs, while the application has nothing to send [XFER-52].
+//! Sends a state that the application writes. Keep-alives show the receiver that its source runs [XFER-52], and a receiver whose
+//! connection is reset continues on a new one [XFER-55].
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::time::Duration;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 use std::{panic, thread};
 
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+
+use crate::replica::timer::Timer;
 use crate::wire::admin::KEEP_ALIVE;
 
 /// A receiver cannot ask for more keep-alives than this.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+/// So many sent bytes are kept, because they may be lost in buffers on the way.
+const TAIL: u64 = 32 << 20;
+/// The application waits this long for a receiver to return. A shorter transfer than this begins again instead.
+pub(crate) const RETURN: Duration = Duration::from_secs(1);
+/// The tail is kept for this long after its last byte has left.
+const LINGER: Duration = Duration::from_secs(30);
 
-/// Sends what `write` writes on another thread. A keep-alive comes first, and between any two writes that are `pause` apart.
-pub(super) fn kept_alive(
+/// The bytes of one transfer, as far as they are still known.
+struct Stream {
     pause: Duration,
-    into: &mut dyn Write,
-    write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
-) -> io::Result<()> {
-    // A receiver that has given up while this process stood still may show here, before the application begins.
-    into.write_all(&KEEP_ALIVE)?;
-    thread::scope(|scope| {
-        let ((sender, parts), span) = (mpsc::sync_channel(1), tracing::Span::current());
-        let writer = thread::Builder::new()
-            .name("rsl state".to_owned())
-            .spawn_scoped(scope, move || span.in_scope(|| write(&mut Parts(sender))))?;
-        let sent = send(parts, pause.max(SHORTEST_PAUSE), into);
-        sent.and(writer.join().unwrap_or_else(|payload| panic::resume_unwind(payload)))
-    })
+    tail: Mutex<Tail>,
+    /// The number of connections that send it, and whether one has sent all of it.
+    senders: Mutex<(u32, bool)>,
+    changed: Condvar,
 }
 
-/// Dropping `parts` makes the next write of the application fail.
-#[expect(clippy::needless_pass_by_value, reason = "it is dropped here")]
-fn send(parts: Receiver<Vec<u8>>, pause: Duration, into: &mut dyn Write) -> io::Result<()> {
-    loop {
-        match parts.recv_timeout(pause) {
-            Ok(part) => into.write_all(&part)?,
-            Err(RecvTimeoutError::Timeout) => into.write_all(&KEEP_ALIVE)?,
-            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+struct Tail {
+    /// `None` when the transfer was given up. That makes the next write of the application fail.
+    coming: Option<Receiver<Bytes>>,
+    /// The last parts, each with its offset.
+    parts: VecDeque<(u64, Bytes)>,
+    end: u64,
+}
+
+impl Stream {
+    /// The next bytes from this offset on. `None` at the end.
+    fn at(&self, offset: u64) -> io::Result<Option<Bytes>> {
+        let gone = || io::Error::other("the transfer cannot continue there");
+        let mut tail = self.tail.lock();
+        if offset == tail.end {
+            let part = match tail.coming.as_ref().ok_or_else(gone)?.recv_timeout(self.pause) {
+                Ok(part) => part,
+                Err(RecvTimeoutError::Timeout) => Bytes::from_static(&KEEP_ALIVE),
+                Err(RecvTimeoutError::Disconnected) => return Ok(None),
+            };
+            tail.end += part.len() as u64;
+            tail.parts.push_back((offset, part));
+            while tail.parts.get(1).is_some_and(|(start, _)| start + TAIL < offset) {
+                tail.parts.pop_front();
+            }
         }
+        let (start, part) = tail
+            .parts
+            .iter()
+            .rfind(|(start, _)| *start <= offset)
+            .filter(|_| offset < tail.end)
+            .ok_or_else(gone)?;
+        Ok(Some(part.slice(usize::try_from(offset - start).map_err(io::Error::other)?..)))
+    }
+
+    fn send(&self, mut offset: u64, into: &mut dyn Write) -> io::Result<()> {
+        self.senders.lock().0 += 1;
+        let mut send = || {
+            while let Some(part) = self.at(offset)? {
+                into.write_all(&part)?;
+                offset += part.len() as u64;
+            }
+            Ok(())
+        };
+        let (sent, mut senders) = (send(), self.senders.lock());
+        *senders = (senders.0 - 1, senders.1 || sent.is_ok());
+        self.changed.notify_all();
+        sent
+    }
+
+    /// Returns whether other connections have sent the rest.
+    fn await_return(&self) -> bool {
+        let mut senders = self.senders.lock();
+        while !senders.1 && (!self.changed.wait_for(&mut senders, RETURN).timed_out() || senders.0 > 0) {}
+        senders.1
     }
 }
 
-struct Parts(SyncSender<Vec<u8>>);
+/// The last transfer of a state, with the name of its receiver.
+#[derive(Default)]
+pub(super) struct LastTransfer(Mutex<(String, Weak<Stream>, Option<Timer>)>);
+
+impl LastTransfer {
+    /// Sends what `write` writes on another thread. A keep-alive comes first, and between any two writes that are `pause` apart.
+    pub(super) fn send(
+        &self,
+        (receiver, pause): (Option<&str>, Duration),
+        into: &mut dyn Write,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
+    ) -> io::Result<()> {
+        // A receiver that has given up while this process stood still may show here, before the application begins.
+        into.write_all(&KEEP_ALIVE)?;
+        let ((sender, parts), span, begun) =
+            (mpsc::sync_channel(1), tracing::Span::current(), Instant::now());
+        let tail = Tail { coming: Some(parts), parts: VecDeque::new(), end: KEEP_ALIVE.len() as u64 };
+        let stream = Arc::new(Stream {
+            pause: pause.max(SHORTEST_PAUSE),
+            tail: Mutex::new(tail),
+            senders: Mutex::default(),
+            changed: Condvar::new(),
+        });
+        let mut last = self.0.lock();
+        // A request that is refused must not take the place of a running transfer.
+        let receiver = receiver.filter(|_| last.1.strong_count() == 0 || last.2.is_some());
+        receiver.into_iter().for_each(|name| *last = (name.to_owned(), Arc::downgrade(&stream), None));
+        drop(last);
+        let sent = thread::scope(|scope| {
+            let writer = thread::Builder::new()
+                .name("rsl state".to_owned())
+                .spawn_scoped(scope, move || span.in_scope(|| write(&mut Parts(sender))))?;
+            let may_return = || receiver.is_some() && begun.elapsed() >= RETURN;
+            let sent = stream.send(KEEP_ALIVE.len() as u64, into);
+            let sent =
+                sent.or_else(|error| if may_return() && stream.await_return() { Ok(()) } else { Err(error) });
+            sent.is_err().then(|| stream.tail.lock().coming.take());
+            sent.and(writer.join().unwrap_or_else(|payload| panic::resume_unwind(payload)))
+        });
+        if receiver.is_some() && sent.is_ok() {
+            self.0.lock().2 = Some(Timer::start(Instant::now() + LINGER, move || drop(stream)));
+        }
+        sent
+    }
+
+    /// Continues the transfer to this receiver.
+    pub(super) fn resume(&self, receiver: &str, offset: u64, into: &mut dyn Write) -> io::Result<()> {
+        let last = self.0.lock();
+        let stream = last.1.upgrade().filter(|_| last.0 == receiver);
+        drop(last);
+        stream.map_or(Ok(()), |stream| stream.send(offset, into))
+    }
+}
+
+struct Parts(SyncSender<Bytes>);
 
 impl Write for Parts {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver of the state is gone");
-        self.0.send(bytes.to_vec()).map(|()| bytes.len()).map_err(gone)
+        if !bytes.is_empty() {
+            self.0.send(Bytes::copy_from_slice(bytes)).map_err(gone)?;
+        }
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -60,14 +166,14 @@ mod tests {
     /// [XFER-52]
     #[test]
     fn keep_alives_fill_a_pause_and_a_receiver_that_is_gone_ends_the_application() {
-        let (sender, sent) = mpsc::sync_channel(0);
+        let (sender, sent) = mpsc::sync_channel::<Bytes>(0);
         let (go, may_go) = mpsc::channel();
         let receiver = thread::spawn(move || {
-            assert_eq!(sent.iter().take(3).collect::<Vec<_>>(), [KEEP_ALIVE; 3]);
+            assert!(sent.iter().take(3).all(|part| part == KEEP_ALIVE[..]));
             go.send(()).unwrap();
-            assert_eq!(sent.iter().find(|part| *part != KEEP_ALIVE).unwrap(), b"state");
+            assert_eq!(sent.iter().find(|part| *part != KEEP_ALIVE[..]).unwrap(), "state");
         });
-        let ended = kept_alive(Duration::ZERO, &mut Parts(sender), move |into| {
+        let ended = LastTransfer::default().send((None, Duration::ZERO), &mut Parts(sender), move |into| {
             may_go.recv().unwrap();
             loop {
                 into.write_all(b"state")?;
@@ -75,5 +181,21 @@ mod tests {
         });
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
         receiver.join().unwrap();
+    }
+
+    /// [XFER-55]
+    #[test]
+    fn only_its_receiver_continues_a_transfer() {
+        let (last, mut whole) = (LastTransfer::default(), Vec::new());
+        let write = |into: &mut dyn Write| into.write_all(b"first").and_then(|()| into.write_all(b"second"));
+        last.send((Some("a"), Duration::from_secs(60)), &mut whole, write).unwrap();
+        let rest = |name, offset| {
+            let mut rest = Vec::new();
+            last.resume(name, offset, &mut rest).ok().map(|()| rest)
+        };
+        assert_eq!(
+            [rest("a", 7), rest("b", 7), rest("a", 99)],
+            [Some(whole[7..].to_vec()), Some(Vec::new()), None]
+        );
     }
 }

@@ -3,22 +3,25 @@
 mod audit;
 mod keep_alive;
 
+pub(crate) use keep_alive::RETURN;
+
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use crate::engine::Event;
 use crate::net::admin::{Caller, Requester};
-use crate::node::{Order, Recipient};
+use crate::node::{Order, Recipient, Wish, WishState};
 use crate::replica::api::{ChangeRefused, Check, MachineHost, Replica, StateMachine};
 use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
 use crate::types::MemberId;
+use crate::wire::Obstacle;
 use crate::wire::admin::{Answer, Description, Edit, Request};
 use audit::Audit;
 
@@ -27,6 +30,9 @@ const SOCKET: &str = "admin.sock";
 /// How long a change may take until it is executed here, and the pause between two looks.
 const CHANGE: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(5);
+/// After this time the tool hears what a wish waits for, and repeats it.
+const WISH: Duration = Duration::from_secs(3);
+const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
 
 /// Answers for one run of a replica.
 pub(crate) struct Administration {
@@ -36,6 +42,7 @@ pub(crate) struct Administration {
     /// Held during a change. The next one has to begin with its result.
     changing: Mutex<()>,
     audit: Audit,
+    last_transfer: keep_alive::LastTransfer,
 }
 
 impl std::fmt::Debug for Administration {
@@ -56,6 +63,7 @@ impl Administration {
             files: Arc::clone(files),
             changing: Mutex::default(),
             audit: Audit::default(),
+            last_transfer: keep_alive::LastTransfer::default(),
         }
     }
 
@@ -88,12 +96,14 @@ impl Administration {
                     into,
                 );
             }
+            Request::Resume(offset) => return self.last_transfer.resume(&sender.name, *offset, into),
+            Request::Wanted => return send(&self.wanted(), into),
             Request::Findings => {
                 let findings = self.replica.ask(LoopMessage::Findings);
                 return send(&findings.map_or_else(|| failed(Refused::ShuttingDown), Answer::Findings), into);
             }
             _ if let Some(member) = Recipient::member(request) => {
-                return self.send_state(request, member, into);
+                return self.send_state(request, (member, Some(&sender.name)), into);
             }
             _ => {}
         }
@@ -103,6 +113,7 @@ impl Administration {
         }
         self.audit.accepted(sender, request);
         let answer = match request {
+            Request::Wish { edit, is_repeated } => self.wish(edit, *is_repeated),
             Request::Change { edit, force: true } => self.change(edit, Check::Nothing),
             Request::Change { edit: edit @ Edit::Move(_), .. } => self.change(edit, Check::Moved),
             Request::Change { edit, .. } => self.change(edit, Check::Newcomers),
@@ -124,7 +135,7 @@ impl Administration {
             Request::ResetTime => self.order(Order::ResetTime),
             Request::TakeState(source) => self.order(Order::TakeState(*source)),
             Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
-                return self.send_state(request, Recipient::Backup, into);
+                return self.send_state(request, (Recipient::Backup, None), into);
             }
             Request::Backup | Request::Copy { .. } => match self.newest_checkpoint() {
                 Ok((length, mut file)) => {
@@ -139,7 +150,12 @@ impl Administration {
         send(&answer, into)
     }
 
-    fn send_state(&self, request: &Request, recipient: Recipient, into: &mut dyn Write) -> io::Result<()> {
+    fn send_state(
+        &self,
+        request: &Request,
+        (recipient, name): (Recipient, Option<&str>),
+        into: &mut dyn Write,
+    ) -> io::Result<()> {
         let shared = self.replica.run();
         let host = MachineHost::new(&shared, &*self.machine, self.files.directory().path());
         if let Some(refusal) =
@@ -150,7 +166,7 @@ impl Administration {
         let serve = |into: &mut dyn Write| host.executor().serve_state(recipient, into);
         match request {
             Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
-                keep_alive::kept_alive(Duration::from_millis((*pause_ms).into()), into, serve)
+                self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
             }
             // An earlier release would take a keep-alive for damage.
             _ => serve(into),
@@ -187,7 +203,48 @@ impl Administration {
         })
     }
 
-    /// Proposes a change, and waits until it is executed.
+    fn wanted(&self) -> Answer {
+        self.replica
+            .ask(LoopMessage::Wanted)
+            .map(Box::new)
+            .map_or_else(|| failed(Refused::ShuttingDown), Answer::Wanted)
+    }
+
+    /// Gives the node a wish, and waits until that is recorded or refused.
+    fn wish(&self, edit: &Edit, is_repeated: bool) -> Answer {
+        let (sender, states) = mpsc::channel();
+        let watch = Box::new(move |state: &WishState| sender.send(state.clone()).is_ok());
+        let wish = Wish {
+            edit: edit.clone(),
+            cookie: None,
+            is_repeated,
+            is_forced: false,
+            newcomers: Vec::new(),
+            watch,
+        };
+        match self.replica.wish(wish) {
+            Err(why @ ChangeRefused::Newcomers(_)) => {
+                return failed(format_args!("{why} (--force makes the change all the same)"));
+            }
+            Err(ChangeRefused::Refused(Refused::InvalidParameter)) => return failed(NO_CHANGES),
+            Err(why) => return failed(why),
+            Ok(()) => {}
+        }
+        let (until, mut obstacle) = (Instant::now() + WISH, Obstacle::Changing);
+        while let Some(state) =
+            until.checked_duration_since(Instant::now()).and_then(|left| states.recv_timeout(left).ok())
+        {
+            match state {
+                WishState::Offered(last) => obstacle = last,
+                WishState::Recorded(_) | WishState::Done => return self.wanted(),
+                WishState::Refused(why) => return Answer::Refused(why),
+                WishState::Invalid(why) => return Answer::Failed(why),
+            }
+        }
+        Answer::Waits(obstacle)
+    }
+
+    /// Proposes a change as it is, and waits until it is executed.
     fn change(&self, edit: &Edit, check: Check) -> Answer {
         let Some(_turn) = self.changing.try_lock() else {
             return failed("another change of the members is under way");
@@ -196,7 +253,7 @@ impl Administration {
             Ok(proposed) => proposed,
             Err(ChangeRefused::Refused(Refused::NotPrimary)) => return Answer::NotPrimary,
             Err(ChangeRefused::Refused(Refused::InvalidParameter)) => {
-                return failed("protocol versions 1 and 2 cannot change members");
+                return failed(NO_CHANGES);
             }
             Err(why @ (ChangeRefused::NoMajority(_) | ChangeRefused::Newcomers(_))) => {
                 return failed(format_args!("{why} (--force makes the change all the same)"));
@@ -209,8 +266,6 @@ impl Administration {
             if now > number && *found != members {
                 return failed("another change of the members came first");
             } else if now > number {
-                // A new configuration has to elect a primary. The last one does not wait for the election delay.
-                self.replica.attempt_promotion();
                 return Answer::Done;
             }
             std::thread::sleep(LOOK);
@@ -227,7 +282,7 @@ impl Administration {
             ));
         }
         let decree = self.files.current_checkpoint().ok_or(io::ErrorKind::NotFound)?;
-        let file = File::open(self.files.checkpoint_path(decree))?;
+        let file = File::open(self.files.directory().disk().real_path(&self.files.checkpoint_path(decree)))?;
         Ok((file.metadata()?.len(), file))
     }
 }

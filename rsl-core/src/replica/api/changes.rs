@@ -14,13 +14,13 @@ use crate::net::tls::Tls;
 use crate::node::{Change, ChangeRefused, Check, edited};
 use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
 use crate::settings::{forms, without_stand_ins};
+use crate::threads::is_loop_thread;
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
 
 /// The change does not wait longer for an answer, or for the vote between the question and the introduction.
 const PATIENCE: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(1);
 
 impl Replica {
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
@@ -88,12 +88,7 @@ impl Replica {
         change.members = without_stand_ins(change.members);
         forms::warn_about(&change.members.nodes);
         if self.is_primary() {
-            let own = shared.config.local_ip(&shared.node);
-            for node in change.added().filter(|_| check > Check::Nothing) {
-                if let Some(ip) = literal_address(node).filter(|ip| !reaches(own, *ip)) {
-                    return Err(ChangeRefused::OtherFamily(node.id, ip));
-                }
-            }
+            (check > Check::Nothing).then(|| Replica::check_families(&change, &shared)).transpose()?;
             // The loop cannot ask itself, from the handler of a log line.
             let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
@@ -110,6 +105,12 @@ impl Replica {
         Ok(())
     }
 
+    pub(super) fn check_families(change: &Change, shared: &Shared) -> Result<(), ChangeRefused> {
+        let own = shared.config.local_ip(&shared.node);
+        let is_apart = |node: &Node| Some((node.id, literal_address(node).filter(|ip| !reaches(own, *ip))?));
+        change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
+    }
+
     /// Asks the proposed members at once, as far as the change needs that.
     fn probe(&self, change: &Change, shared: &Shared) -> Vec<Probe> {
         let asked = change.to_ask(shared.node.id, || {
@@ -122,13 +123,13 @@ impl Replica {
 
     /// Tells the new directories that they may vote in the next configuration. Returns the members that have taken that.
     fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
-        let until = Instant::now() + PATIENCE;
-        let introductions = loop {
-            match self.ask(LoopMessage::Introductions) {
-                Some(None) if Instant::now() < until => std::thread::sleep(LOOK),
-                found => break found.flatten().unwrap_or_default(),
-            }
-        };
+        let (sender, receiver) = mpsc::channel();
+        // The loop cannot answer itself.
+        Some(sender)
+            .filter(|_| !is_loop_thread())
+            .into_iter()
+            .for_each(|sender| shared.mailbox.post(LoopMessage::Introductions(sender)));
+        let introductions = receiver.recv_timeout(PATIENCE).unwrap_or_default();
         let known =
             introductions.into_iter().filter_map(|(id, message)| Some((change.members.get(id)?, message)));
         let answers = Replica::ask_all(change, shared, known.collect());
@@ -136,7 +137,7 @@ impl Replica {
     }
 
     /// Sends each of these members its question, all at once.
-    fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
+    pub(super) fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
         let until = Instant::now() + PATIENCE;
         let (sender, receiver) = mpsc::channel();
         let members: Vec<MemberId> = asked.iter().map(|(node, _)| node.id).collect();
@@ -177,16 +178,6 @@ fn literal_address(node: &Node) -> Option<IpAddr> {
     }
 }
 
-/// Asks a node at the first address that answers.
-#[cfg(feature = "replicated")]
-pub(crate) fn ask_one(
-    node: &Node,
-    version: crate::types::ProtocolVersion,
-    tls: &Tls,
-) -> Option<(StatusResponse, Option<Announcement>)> {
-    ask_at(node.id, learn_addresses(node), &Engine::question_for_newcomers(version), tls)
-}
-
 fn ask_at(
     member: MemberId,
     servers: impl Iterator<Item = SocketAddrV4>,
@@ -198,19 +189,6 @@ fn ask_at(
         status_with(server, question, timeouts, tls)
     });
     asked?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
-}
-
-/// What a node with [`Announcement::OPERATIONS`] says of itself.
-#[cfg(feature = "replicated")]
-pub(crate) fn describe(node: &Node, tls: &Tls) -> Option<crate::wire::admin::Description> {
-    use crate::net::admin::{Way, ask};
-    use crate::wire::admin::{Answer, Request};
-
-    let describe = |server, limit| match ask(Way::Port(server, tls), &Request::Describe, limit) {
-        Ok((Answer::Description(description), _)) => Ok(*description),
-        _ => Err(()),
-    };
-    try_each(&learn_addresses(node).collect::<Vec<_>>(), PATIENCE, describe)?.ok()
 }
 
 fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {

@@ -359,7 +359,8 @@ impl Replica {
     pub fn configuration(&self) -> (u32, Arc<MemberSet>) {
         let shared = self.shared();
         let configuration = shared.configuration.lock();
-        (configuration.number, Arc::clone(&configuration.members))
+        let members = &configuration.members;
+        (configuration.number, members.without_wish().map_or_else(|| Arc::clone(members), Arc::new))
     }
 
     /// The identity of the replica set. All members have the same identity, and every other set has another one.

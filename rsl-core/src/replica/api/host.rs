@@ -31,10 +31,12 @@ impl<'a> MachineHost<'a> {
     }
 
     /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless
-    /// that leads elsewhere by now.
-    fn name_of(&self, file: &Path) -> PathBuf {
+    /// that leads elsewhere by now, or the directory has moved [HARD-399].
+    pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
         let (given, own) = (&self.shared.given_dir, self.shared.config.working_dir());
+        let held = self.shared.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
         match file.strip_prefix(own) {
+            _ if let Some(held) = held.filter(|held| !file.exists() && held.exists()) => held,
             Ok(rest) if std::path::absolute(given).is_ok_and(|now| now == own) => given.join(rest),
             _ => file.to_owned(),
         }

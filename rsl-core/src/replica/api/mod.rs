@@ -8,10 +8,9 @@ mod host;
 mod names;
 mod state_machine;
 pub(crate) mod timer;
+mod wishes;
 
 pub use crate::node::{ChangeRefused, Check};
-#[cfg(feature = "replicated")]
-pub(crate) use changes::{ask_one, describe};
 pub use handle::Replica;
 pub(crate) use host::{MachineHost, answer_read};
 pub(crate) use names::{LookUps, addresses};

@@ -1,18 +1,21 @@
 //! The connections and pauses of a replica that copies a state on disk from another member.
 
+use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddrV4;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::net::address::real;
 use crate::net::admin::{self, Way};
 use crate::node::files::Watch;
 use crate::node::{CopyStep, Executor};
+use crate::replica::admin::RETURN;
 use crate::replica::api::{MachineHost, StateMachine};
 use crate::replica::files::{Copying, Files};
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::types::LogLimit;
+use crate::wire::admin::Request;
 
 /// The pause between two looks at the log.
 const LOOK: Duration = Duration::from_millis(5);
@@ -25,7 +28,14 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn StateMachine, files: &Fi
     let executor = host.executor();
     let fetch = |source: SocketAddrV4, watch: &Watch| {
         let request = host.executor().state_request(timeouts.receive, watch);
-        let stream = admin::open_copy(Way::Port(source, &shared.tls), &request, timeouts)?;
+        let open = |request: &Request| admin::open_copy(Way::Port(source, &shared.tls), request, timeouts);
+        let stream = Resuming {
+            stream: open(&request)?,
+            open: &open,
+            begun: Instant::now(),
+            received: 0,
+            opened_at: 0,
+        };
         host.executor().receive_state(&mut watch.reader(stream), watch, files)
     };
     thread::scope(|scope| {
@@ -49,6 +59,39 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn StateMachine, files: &Fi
             }
         }
     });
+}
+
+/// The answer of a source, which continues on a new connection when one ends too early [XFER-55].
+struct Resuming<'a> {
+    stream: Box<dyn Read>,
+    open: &'a dyn Fn(&Request) -> io::Result<Box<dyn Read>>,
+    begun: Instant,
+    /// The number of bytes so far, and before this connection.
+    received: u64,
+    opened_at: u64,
+}
+
+impl Read for Resuming<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.stream.read(into);
+            let has_ended = match &read {
+                Ok(count) => *count == 0 && !into.is_empty(),
+                Err(error) => !matches!(
+                    error.kind(),
+                    ErrorKind::TimedOut | ErrorKind::WouldBlock | ErrorKind::Interrupted
+                ),
+            };
+            if !has_ended || self.received == self.opened_at || self.begun.elapsed() < RETURN {
+                return read.inspect(|count| self.received += *count as u64);
+            }
+            self.opened_at = self.received;
+            match (self.open)(&Request::Resume(self.received)) {
+                Ok(stream) => self.stream = stream,
+                Err(_) => return read,
+            }
+        }
+    }
 }
 
 fn sources(

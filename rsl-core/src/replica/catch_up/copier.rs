@@ -121,7 +121,8 @@ impl Copier {
             self.files.set_checkpoint(info.decree);
             self.shared.mailbox.event(Event::Command(Command::InstallCheckpoint(info)));
         }
-        let path: Option<PathBuf> = copied.map(|info| self.files.checkpoint_path(info.decree));
+        let host = crate::replica::api::MachineHost::new(&self.shared, &*self.machine, self.directory());
+        let path: Option<PathBuf> = copied.map(|info| host.name_of(&self.files.checkpoint_path(info.decree)));
         let decree = copied.map_or(Decree::ZERO, |info| info.decree);
         let (_guard, _inside) = self.shared.callbacks.shared();
         self.machine.state_copied(decree, path.as_deref(), cookie);

@@ -16,6 +16,7 @@ use crate::net::admin::{LocalServer, Requester};
 use crate::net::lane::Lanes;
 use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use crate::net::tls::Tls;
+use crate::node::files::Sending;
 use crate::replica::admin::Administration;
 use crate::replica::api::{Replica, StateMachine};
 use crate::replica::files::Files;
@@ -99,6 +100,11 @@ struct LearnFiles {
 }
 
 impl LearnFiles {
+    /// The directory may have been renamed [HARD-399].
+    fn open(&self, path: &std::path::Path) -> Option<File> {
+        limits::open_reserved(|| File::open(self.files.directory().disk().real_path(path))).ok()
+    }
+
     /// Counts a file that was sent. The network time is excluded [API-30].
     fn served(&self, length: u64, started: Instant) {
         self.shared.counters.log_read(length, self.shared.clock.now().since(started));
@@ -151,7 +157,7 @@ impl LearnSource for LearnFiles {
         // If a file was deleted meanwhile, the stream ends, and the learner asks again [XFER-7].
         Box::new(places.map_while(|place| {
             let started = self.shared.clock.now();
-            let file = limits::open_reserved(|| File::open(&place.path)).ok()?;
+            let file = self.open(&place.path)?;
             self.served(place.length, started);
             Some(Segment { file, offset: place.offset, length: place.length })
         }))
@@ -172,10 +178,24 @@ impl LearnSource for LearnFiles {
         self.shared.stop(StopReason::Panicked(text));
     }
 
+    fn rest_of_checkpoint(&self, request: &Header) -> Option<([u8; 16], Segment)> {
+        let (head, offset) =
+            self.files.rest_for(request).filter(|_| self.shared.service.serves_checkpoints())?;
+        let file = self.open(&self.files.checkpoint_path(request.decree))?;
+        let length = file.metadata().ok()?.len().checked_sub(offset)?;
+        Some((head, Segment { file, offset, length }))
+    }
+
+    fn note_sending(&self, decree: Decree, is_whole: Option<bool>) {
+        let news = is_whole
+            .map_or(Sending::Begins, |is_whole| if is_whole { Sending::Done } else { Sending::Broken });
+        self.files.note_sending(decree, news);
+    }
+
     fn checkpoint(&self, decree: Decree) -> Option<Segment> {
         let started = self.shared.clock.now();
         // The file is opened before the check, so that it cannot disappear in between [HARD-366].
-        let file = limits::open_reserved(|| File::open(self.files.checkpoint_path(decree))).ok()?;
+        let file = self.open(&self.files.checkpoint_path(decree))?;
         let length = file.metadata().ok()?.len();
         (self.files.is_current(decree) && self.shared.service.serves_checkpoints()).then(|| {
             self.served(length, started);

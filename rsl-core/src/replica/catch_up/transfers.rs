@@ -88,9 +88,9 @@ impl Transfers {
                 Transfer { shared: &shared, fetch, from, member, lanes, canceller, failures: &failures };
             let outcome = match kind {
                 FetchKind::Votes => transfer.votes(&request),
-                FetchKind::Checkpoint { decree, size, promised } => {
-                    transfer.checkpoint(&request, |source| files.copy(decree, size, promised, source))
-                }
+                FetchKind::Checkpoint { decree, size, promised } => transfer.checkpoint(&request, |source| {
+                    files.copy_from(Some(from), (decree, size, promised), source)
+                }),
             };
             transfer.canceller.cancel();
             shared.mailbox.event(Event::FetchEnded { fetch, outcome });

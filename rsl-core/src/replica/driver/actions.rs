@@ -37,6 +37,8 @@ impl<C: Consensus> Driver<C> {
             }
             Action::Peers(configuration) => {
                 self.shared.resolved.lock().clear();
+                let inherited = self.members.inherited(&configuration).into_iter();
+                inherited.for_each(|node| self.shared.mailbox.post(LoopMessage::Resolved(node)));
                 self.members.enter(configuration, &mut self.net, self.shared.config.legacy_main_thread);
             }
             Action::Send(to, message) => self.send(now, to, &message),

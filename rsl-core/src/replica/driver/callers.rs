@@ -12,6 +12,8 @@ use crate::replica::shared::{Ending, Refused};
 pub(super) struct Callers {
     /// Status queries from the learn port that this turn must answer.
     pub(super) learn_queries: BTreeMap<ConnectionId, Sender<Bytes>>,
+    /// The callers of a change that wait for what its new members have to be told.
+    pub(super) introductions: Vec<Sender<Vec<(crate::types::MemberId, crate::wire::Message)>>>,
     bootstraps: BTreeMap<u64, Sender<Result<(), Refused>>>,
     last_bootstrap: u64,
     /// The caller that unloads the replica.

@@ -171,6 +171,11 @@ impl<C: Consensus> Driver<C> {
         let Driver { shared, net, members, events, .. } = self;
         let now = self.node.turn(&mut Sockets { shared, net, members, events }, &mut self.actions);
         let turned = self.perform(now);
+        if !self.callers.introductions.is_empty()
+            && let Some(known) = self.node.introductions()
+        {
+            self.callers.introductions.drain(..).for_each(|asker| drop(asker.send(known.clone())));
+        }
         // A learn query is answered in the same turn or never, but that answer may be held back [WIRE-34].
         if !self.node.holds_messages() {
             self.callers.learn_queries.clear();
@@ -235,7 +240,9 @@ impl<C: Consensus> Driver<C> {
             LoopMessage::Introduce(members, probes, done) => {
                 drop(done.send(self.node.introduce(&members, &probes)))
             }
-            LoopMessage::Introductions(asker) => drop(asker.send(self.node.introductions())),
+            LoopMessage::Introductions(asker) => self.callers.introductions.push(asker),
+            LoopMessage::Wish(wish) => self.node.wish(self.shared.clock.now(), wish),
+            LoopMessage::Wanted(asker) => drop(asker.send(self.node.wanted(self.shared.clock.now()))),
             LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.heard_links()))),
             LoopMessage::CopyState { cookie, caller } => {
                 let copy = self.copier.prepare(cookie, self.node.checkpoint_sources(self.heard_links()));

@@ -37,6 +37,11 @@ impl Members {
         }
     }
 
+    /// See [`Resolver::inherit`].
+    pub(crate) fn inherited(&self, configuration: &Configuration) -> Vec<Node> {
+        self.resolver.inherit(&configuration.members.nodes)
+    }
+
     /// The number of members beside this replica.
     pub(crate) fn others(&self) -> usize {
         self.configuration.members.nodes.len().saturating_sub(1)

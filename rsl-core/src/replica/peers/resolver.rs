@@ -24,10 +24,14 @@ const NAME_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest time for which an address is tried. A peer that is down refuses each one at once.
 const SHORTEST_USE: Duration = Duration::from_millis(500);
 
+/// What was found last for each peer: its configured entry, the application's answer, and the addresses.
+pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, (Node, Node, Found)>>>;
+
 /// The peers whose address is needed.
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
     state: Mutex<State>,
+    kept: Addresses,
     pub(crate) changed: Signal,
     /// Two threads look peers up. The application gets one call at a time.
     pub(crate) turn: Mutex<Option<Box<LookUps>>>,
@@ -74,7 +78,7 @@ enum Cause {
 
 /// The result of resolving a peer.
 #[derive(Clone, Debug)]
-struct Found {
+pub(crate) struct Found {
     /// The address in the peer's entry at that time.
     configured: Ipv4Addr,
     /// The address in use.
@@ -90,6 +94,23 @@ struct Found {
 }
 
 impl Resolver {
+    pub(crate) fn new(kept: &Addresses) -> Resolver {
+        Resolver { kept: Addresses::clone(kept), ..Resolver::default() }
+    }
+
+    /// The peers whose address only an earlier run in this process has found. It serves until a look-up gives a better one.
+    pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
+        let (mut state, mut kept) = (self.state.lock(), self.kept.lock());
+        kept.retain(|_, (entry, ..)| members.iter().any(|node| node.voting(true) == entry.voting(true)));
+        let is_new = |(id, (_, resolved, found)): (&MemberId, &(Node, Node, Found))| {
+            (!state.found.contains_key(id)).then(|| {
+                state.found.insert(*id, found.clone());
+                resolved.clone()
+            })
+        };
+        kept.iter().filter_map(is_new).collect()
+    }
+
     /// Requests the address of `node`, a configured entry that does not answer. The resolver tries at once, and then
     /// every second until it succeeds.
     pub(crate) fn want(&self, node: Node) {
@@ -212,8 +233,9 @@ impl Resolver {
             return;
         }
         state.wanted.remove(&node.id);
-        state.found.insert(node.id, found);
         resolved.id = node.id;
+        self.kept.lock().insert(node.id, (node.clone(), resolved.clone(), found.clone()));
+        state.found.insert(node.id, found);
         state.nodes.insert(node.id, resolved.clone());
         drop(state);
         mailbox.post(LoopMessage::Resolved(resolved));

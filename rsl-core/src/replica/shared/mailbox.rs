@@ -64,7 +64,11 @@ pub(crate) enum LoopMessage {
     /// Proposed members with their answers, and the channel for those that would not take part.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
     /// The channel for what the new directories among them have to be told, once that is known.
-    Introductions(Sender<Option<Vec<(MemberId, Message)>>>),
+    Introductions(Sender<Vec<(MemberId, Message)>>),
+    /// An operator wants other members.
+    Wish(crate::node::Wish),
+    /// A request for the wanted members.
+    Wanted(Sender<crate::wire::admin::Wanted>),
     /// Copy a checkpoint for the application [XFER-26].
     CopyState {
         /// StateCopied returns this cookie.

@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     /// See [`Setup::given_dir`].
     pub(crate) given_dir: std::path::PathBuf,
+    /// A path that leads to the member directory wherever that moves.
+    pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
     pub(crate) tls: Tls,
@@ -198,6 +200,7 @@ impl Shared {
             cut_off: setup.cut_off.clone(),
             vote_payload: AtomicU64::new(0),
             changed_delay: Arc::default(),
+            held: std::sync::OnceLock::new(),
             is_promoting: AtomicBool::new(false),
             current_primary: Mutex::new(None),
             is_reload: false,

@@ -18,6 +18,7 @@ use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::Parts;
 use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
+use crate::replica::peers::Addresses;
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
 use crate::settings::Setup;
@@ -60,7 +61,14 @@ impl Replica {
         let replica = Replica::new(Arc::clone(&shared));
         replica.register();
         machine.attach(&replica);
-        let launcher = Launcher { setup, machine, replica: replica.clone(), restore, launch: launch::<C> };
+        let launcher = Launcher {
+            setup,
+            machine,
+            addresses: Addresses::default(),
+            replica: replica.clone(),
+            restore,
+            launch: launch::<C>,
+        };
         (launcher.launch)(&launcher, &shared).inspect_err(|_| launcher.abort_reads(&shared))?;
         Ok(replica)
     }
@@ -71,6 +79,8 @@ impl Replica {
 pub(crate) struct Launcher {
     pub(crate) setup: Setup,
     pub(crate) machine: Arc<dyn StateMachine>,
+    /// The addresses that the peers had last, for a restart in place.
+    pub(crate) addresses: Addresses,
     replica: Replica,
     /// The restart of another consensus core.
     restore: Option<Restore>,
@@ -240,6 +250,7 @@ fn restore_state(
     let path = start.data_directory()?;
     let host = MachineHost::new(shared, &**machine, &path);
     let started = start.run(open_journal, &mut Restoring::for_start(host.executor(), &path), &mut random)?;
+    shared.held.get_or_init(|| started.files.directory().disk().real_path(&path));
     shared.restored(&started, setup.version);
     shared.counters.start(shared.clock.now(), started.recovered.executed);
     Ok(started)

@@ -78,7 +78,13 @@ pub(crate) fn spawn<C: Consensus + 'static>(
     let given = setup.spawner.as_ref().filter(|_| !setup.config.shared_callbacks);
     let callbacks =
         Callbacks { shared, spawner: given.or((!is_hosted).then_some(&native)).map(|spawner| &**spawner) };
-    let (groups, files) = (ThreadGroups::default(), Arc::clone(&log.files));
+    let (groups, files) = (
+        ThreadGroups {
+            resolving: Arc::new(crate::replica::peers::Resolver::new(&launcher.addresses)),
+            ..ThreadGroups::default()
+        },
+        Arc::clone(&log.files),
+    );
     *groups.resolving.turn.lock() = Some(LookUps::new(&runtime.threads, setup.local_ip()));
     let (sender, receiver) = mpsc::channel();
     let callback_tasks = CallbackTasks { sender, signal: Arc::default() };

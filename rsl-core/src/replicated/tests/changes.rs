@@ -15,24 +15,57 @@ fn add(member: &Member) -> Edit {
     Edit::Add(member.node.voting(false))
 }
 
-/// A silent member may be a legacy replica, which would count the new one.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_first_non_voting_member_needs_an_answer_of_all() {
-    let (directory, all) = (Place::new(), members(4));
+async fn three_with_one_dead(directory: &Place, all: &[Member]) -> Vec<Replicated<Texts>> {
     let mut set = Vec::new();
     for id in 1..=3 {
         set.push(start(&directory.0, id, &all[..3]).await);
     }
     write(&set, "a=1").await;
-    set[leader(&set).await].checkpoint().await.unwrap();
-    let silent = (leader(&set).await + 1) % 3;
-    set.remove(silent).shutdown().await;
-    set.push(joining(&directory, &all[3]).await);
-    let primary = &set[leader(&set).await];
-    let refused = primary.0.replica.propose_edit(&add(&all[3]), Cookie::OPERATOR, Check::Newcomers);
-    assert_eq!(refused, Err(ChangeRefused::UnknownRelease(all[silent].id())));
-    // It gets its vote at once instead.
-    primary.add_member(all[3].clone()).await.unwrap();
+    set.remove((leader(&set).await + 1) % 3).shutdown().await;
+    set
+}
+
+/// The silent member has announced before that it knows non-voting members [V7-56].
+#[tokio::test(flavor = "multi_thread")]
+async fn silence_does_not_mean_an_earlier_release() {
+    let (directory, all) = (Place::new(), members(5));
+    let set = three_with_one_dead(&directory, &all).await;
+    let joiners = [joining(&directory, &all[3]).await, joining(&directory, &all[4]).await];
+    // Nobody has taken a checkpoint, and the call is made at a follower.
+    set[1 - leader(&set).await].add_member(all[3].clone().non_voting()).await.unwrap();
+    assert_eq!(joiners[0].members().iter().filter(|member| member.is_voting()).count(), 3);
+    set.iter().chain(&joiners).for_each(|member| member.replica().unload());
+}
+
+/// [V7-56]
+#[tokio::test(flavor = "multi_thread")]
+async fn one_call_replaces_all_members_and_the_set_continues_without_its_caller() {
+    let (directory, all) = (Place::new(), members(6));
+    let old = three_with_one_dead(&directory, &all).await;
+    let mut new = Vec::new();
+    for member in &all[3..] {
+        new.push(joining(&directory, member).await);
+    }
+    let has_joiners = || old[0].members().len() == 6 || !old[0].members().contains(&all[0]);
+    tokio::select! {
+        ended = old[0].set_members(all[3..].to_vec()) => ended.unwrap(),
+        () = until(has_joiners) => {}
+    }
+    until(|| new.iter().all(|member| member.members() == all[3..])).await;
+    old.iter().for_each(|member| member.replica().unload());
+    write(&new, "b=2").await;
+    assert_eq!(new[0].0.replica.configuration(), (3, super::super::settings::member_set(&all[3..]).into()));
+    new.iter().for_each(|member| member.replica().unload());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_that_would_cost_the_majority_is_refused() {
+    let (directory, all) = (Place::new(), members(3));
+    let set = three_with_one_dead(&directory, &all).await;
+    let (primary, follower) = (&set[leader(&set).await], &set[1 - leader(&set).await]);
+    let error = follower.remove_member(follower.0.replica.node().id).await.unwrap_err();
+    assert!(error.to_string().starts_with("the new set would have no majority"), "{error}");
+    assert_eq!(primary.members().len(), 3);
     set.iter().for_each(|member| member.replica().unload());
 }
 
@@ -69,7 +102,7 @@ async fn nobody_waits_for_a_member_that_was_removed() {
     late::begin(promoted.as_mut());
     set[0].remove_member(all[1].id()).await.unwrap();
     let error = tokio::time::timeout(PATIENCE, promoted).await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("was removed meanwhile"), "{error}");
+    assert!(error.to_string().contains("has taken the place of this one"), "{error}");
     set[0].shutdown().await;
 }
 

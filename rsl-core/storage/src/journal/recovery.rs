@@ -253,7 +253,9 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     for entry in skipped {
         LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {
             if let Record::Vote(vote) = record {
-                progress.chosen = progress.chosen.max(vote.decree());
+                // The set may never reach the decree of a vote that was still in flight.
+                progress.chosen =
+                    progress.chosen.max(if vote.is_linked() { vote.chosen_before() } else { vote.decree() });
                 progress.configuration = progress.configuration.max(vote.header().configuration);
             }
         })?;

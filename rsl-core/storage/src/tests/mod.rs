@@ -30,6 +30,7 @@ mod offline_replay;
 mod older_logs;
 #[cfg(feature = "os")]
 mod os;
+mod partial_copy;
 mod promises;
 mod replaced;
 mod restart;

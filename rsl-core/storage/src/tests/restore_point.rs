@@ -14,6 +14,7 @@ const TIMEKEEPING: Timekeeping = Timekeeping {
     of_state: |state| time_in(&std::io::read_to_string(state).unwrap().into_bytes()),
     after: |time, vote| vote.request_slices().filter_map(time_in).fold(time, u64::max),
     alarm: |time| format!(" alarm@{time}").into(),
+    skips: |_| Vec::new(),
 };
 
 fn time_in(bytes: &[u8]) -> Option<u64> {

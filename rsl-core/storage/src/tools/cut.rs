@@ -34,6 +34,8 @@ pub struct Timekeeping {
     pub after: fn(u64, &Vote) -> u64,
     /// A request that only brings this time.
     pub alarm: fn(u64) -> Bytes,
+    /// The earlier commands that a vote orders to skip.
+    pub skips: fn(&Vote) -> Vec<CommandPosition>,
 }
 
 /// The logs of a member, from the decree of a backup on.

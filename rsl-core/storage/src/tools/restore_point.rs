@@ -100,7 +100,14 @@ impl RestorePoint {
         };
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
         let (backup_path, requests) = (backup.to_owned(), sum.value());
-        let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?.before(cut.position);
+        let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
+        // An archive may hold only the logs, and a skip may follow the cut.
+        if time.is_some() {
+            read_chosen(disk, dir, header.executed, Decree(u64::MAX), &mut |vote| {
+                repairs.add_skips(&(timekeeping.skips)(vote));
+            });
+        }
+        let mut repairs = repairs.before(cut.position);
         // The backup knows the earlier ones. Members may have kept different numbers of those.
         repairs.skips.retain(|skip| skip.decree > header.executed);
         Ok(RestorePoint {

@@ -80,9 +80,12 @@ pub fn order_skip(
 pub fn cancel_skip(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<CommandPosition> {
     let (directory, mut repairs) = open(disk, path)?;
     let Some(Repair::Skip { position, .. }) = repairs.pending.take() else {
-        return Err(io::Error::other(
-            "this member does not wait to skip a command; a skip that the members have agreed on is final",
-        ));
+        return Err(io::Error::other(match repairs.skips.last() {
+            Some(last) => format!(
+                "this member has no open order; the skip at position {last} is committed, and is final"
+            ),
+            None => "this member has no order to skip a command, and knows of no committed skip".to_owned(),
+        }));
     };
     directory.write_repairs(&repairs).map(|()| position)
 }

@@ -408,6 +408,9 @@ fn describe(to: &Destination, message: &Message) -> String {
         Destination::Peer(member) => format!("peer {member}"),
         Destination::Connection(connection) => format!("{}", connection.0),
     };
+    if message.kind() == crate::wire::Kind::Successor {
+        return format!("{to}: Successor");
+    }
     format!("{to}: {:?} {}", message.id(), message.header().position())
 }
 

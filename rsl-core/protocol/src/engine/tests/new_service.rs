@@ -66,6 +66,55 @@ fn an_idle_set_writes_one_vote_and_is_ready() {
     assert!(cluster.replicas.values().all(|replica| replica.engine.unready(replica.now).is_none()));
 }
 
+/// [V7-57]
+#[test]
+fn only_the_named_successor_stands() {
+    let mut cluster = Cluster::new(3, |_, settings| settings.steps_down_in_place = true);
+    cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
+    cluster.run(5 * SECOND);
+    let first = cluster.primary().unwrap();
+    let heir = others(first).into_iter().min().unwrap();
+    let ballot = cluster.replicas[&first].engine.promised().id;
+    cluster.replicas.get_mut(&first).unwrap().command(Command::RelinquishPrimary);
+    cluster.run(SECOND);
+    assert_eq!((cluster.primary(), cluster.replicas[&heir].engine.promised().id), (Some(heir), ballot + 1));
+
+    // The others stand if it declines.
+    let (next, last) = (others(heir).into_iter().min().unwrap(), others(heir).into_iter().max().unwrap());
+    cluster.run(5 * SECOND);
+    cluster.replicas.get_mut(&next).unwrap().may_lead = false;
+    cluster.replicas.get_mut(&heir).unwrap().command(Command::RelinquishPrimary);
+    cluster.run(SECOND);
+    assert_eq!(cluster.primary(), Some(last));
+}
+
+/// Its application never stands still, but executes one request while the others execute five [V7-57].
+#[test]
+fn a_slow_primary_hands_over_to_a_willing_member() {
+    for willing in 0..3 {
+        let mut cluster = Cluster::new(3, |_, settings| {
+            (settings.election_delay, settings.fast_failover, settings.watches_execution) =
+                (DELAY, true, true);
+        });
+        cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
+        cluster.run(5 * SECOND);
+        let slow = cluster.primary().unwrap();
+        for (place, member) in others(slow).into_iter().enumerate() {
+            cluster.replicas.get_mut(&member).unwrap().may_lead = place == willing;
+        }
+        for token in 1..=200 {
+            let replica = cluster.replicas.get_mut(&slow).unwrap();
+            let (status, is_primary) = (replica.engine.status(), replica.engine.is_primary());
+            replica.hold_execution = true;
+            is_primary.then(|| replica.replicate(token, "work"));
+            (token % 5 == 0 && status.executed < status.passed)
+                .then(|| replica.execute(status.executed.0 + 1, false));
+            cluster.run(Duration::from_millis(50));
+        }
+        assert_eq!(cluster.primary(), Some(others(slow).get(willing).copied().unwrap_or(slow)));
+    }
+}
+
 #[test]
 fn a_closed_connection_begins_an_election_and_silence_takes_the_delay() {
     for (is_closed, least, most) in [(true, Duration::ZERO, DELAY / 7), (false, DELAY / 2, DELAY * 5 / 4)] {

@@ -76,29 +76,29 @@ fn slow_disks_at_all_secondaries_depose_nobody() {
     assert_eq!(cluster.replicas[&primary].ended(), [(1, None), (2, None), (3, None)]);
 }
 
-/// It is ahead, and its timer is due first [V7-40].
+/// It is ahead, and its timer is due first. It waits much longer while nobody can fetch its vote [V7-40] [V7-57].
 #[test]
 fn a_primary_that_has_failed_lets_the_others_go_first() {
-    let mut replica = TestReplica::primary(|_| {});
-    replica.replicate(1, "a");
-    let (first, second) = (pause_after_failure(&mut replica), pause_after_failure(&mut replica));
-    assert!((16..30).contains(&first) && (36..50).contains(&second), "{first} s, then {second} s");
+    let (fetched, undelivered) = (pause_after_failure(true), pause_after_failure(false));
+    assert!(
+        (16..30).contains(&fetched) && (300..350).contains(&undelivered),
+        "{fetched} s and {undelivered} s"
+    );
 }
 
-/// Lets a primary fail, and returns after how many seconds it is elected again.
-fn pause_after_failure(replica: &mut TestReplica) -> u64 {
+/// Lets a primary fail, and returns after how many seconds it stands again.
+fn pause_after_failure(is_fetched: bool) -> u64 {
+    let mut replica = TestReplica::primary(|_| {});
+    replica.replicate(1, "a");
     replica.wait(12 * SECOND);
     let mut rounds = 0;
     while replica.engine.role() != Role::Preparing {
         let held = replica.engine.status().accepted;
-        replica.receive(2, status_response(at(5, 4, 1), held, 2, 0));
+        replica.receive(2, status_response(if is_fetched { held } else { at(5, 4, 1) }, held, 2, 0));
         replica.wait(SECOND);
         rounds += 1;
-        assert!(rounds < 100, "it stands when nobody else does");
+        assert!(rounds < 400, "it stands when nobody else does");
     }
-    let asked = Position::new(Decree(6), replica.engine.promised());
-    replica.receive(2, promise(asked, 2, vote(at(5, 4, 1), 9, "held")));
-    assert_eq!(replica.engine.role(), Role::Primary);
     rounds
 }
 

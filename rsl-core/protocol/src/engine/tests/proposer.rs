@@ -374,7 +374,7 @@ fn a_primary_without_majority_steps_down() {
 fn a_primary_outbid_while_relinquishing_serves_on() {
     let mut replica = TestReplica::primary(|_| {});
     replica.command(Command::RelinquishPrimary);
-    assert_eq!(replica.sent_messages(), ["all: Vote 6@4.1"]);
+    assert_eq!(replica.sent_messages(), ["all: Successor", "all: Vote 6@4.1"]);
     // Meanwhile it answers neither status queries nor Prepares, and ignores votes.
     replica.receive(3, Message::StatusQuery(header(at(5, 3, 2), 3)));
     replica.receive(3, prepare(at(6, 8, 3), 3));
@@ -424,7 +424,7 @@ fn relinquishing_needs_version_5_and_a_successor() {
     // The vote that was proposed again was of version 6 and has raised the version. Below 5 there is no flag.
     assert_eq!(replica.engine.status().version, crate::types::ProtocolVersion::V6);
     replica.command(Command::RelinquishPrimary);
-    assert_eq!(replica.sent_messages(), ["all: Vote 6@4.1"]);
+    assert_eq!(replica.sent_messages(), ["all: Successor", "all: Vote 6@4.1"]);
 
     let set = super::harness::configuration([1]);
     let fresh = crate::types::Position::new(Decree::ZERO, crate::types::Ballot::EMPTY);

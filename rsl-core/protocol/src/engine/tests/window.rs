@@ -85,7 +85,7 @@ fn the_window_is_limited() {
     replica.receive(2, accepted(8));
     assert_eq!(replica.sent_messages(), ["all: Vote 9@4.1"]);
     replica.receive(2, accepted(9));
-    assert_eq!(replica.sent_messages(), ["all: Vote 10@4.1"]);
+    assert_eq!(replica.sent_messages(), ["all: Successor", "all: Vote 10@4.1"]);
     replica.replicate(5, "late");
     assert_eq!(replica.sent_messages(), [""; 0], "nothing follows a vote that gives up leadership");
     replica.receive(2, accepted(10));

@@ -138,6 +138,17 @@ fn own_messages() -> Vec<(Named, Message)> {
         ),
         (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, b"\0"))),
         (Named::ServiceAnswer(sender(), report), Message::Prepare(carrier(13, &reported, b"\0"))),
+        (
+            Named::MemberNote(
+                sender(),
+                crate::wire::MemberNote { configuration: 3, is_ready: true, ..Default::default() },
+            ),
+            Message::Prepare(carrier(14, &[3, 1, 0], b"\0\0\0")),
+        ),
+        (
+            Named::Successor(sender(), "7".parse().unwrap()),
+            Message::Prepare(carrier(15, &[u64::from(b'7'), 0, 0, 0, 0, 0, 0, 0], b"")),
+        ),
         (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
     ];
     all.extend(parcels().into_iter().map(|(named, carrier, _)| (named, Message::Prepare(carrier))));

@@ -1,0 +1,114 @@
+//! Gives a set a wish for other members, and watches it. The set takes all steps by itself.
+
+use std::io::IsTerminal as _;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use rsl_core::node::is_met;
+use rsl_core::wire::Obstacle;
+use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
+
+use super::contact::{Contact, Unanswered};
+use super::set::{Set, Step};
+
+/// Returns when the members are as the edit says.
+pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
+    let is_seen = set.shows_progress && std::io::stderr().is_terminal();
+    let bar = if is_seen { ProgressBar::new(4) } else { ProgressBar::hidden() };
+    ProgressStyle::with_template("{bar:20} {elapsed} {wide_msg}")
+        .into_iter()
+        .for_each(|style| bar.set_style(style));
+    // The bar takes the place of the lines of progress.
+    let showed_progress = set.shows_progress;
+    set.shows_progress &= !is_seen;
+    let fulfilled = submit(set, edit, &bar).and_then(|recorded| watch(set, edit, recorded, &bar));
+    bar.finish_and_clear();
+    set.shows_progress = showed_progress;
+    fulfilled
+}
+
+fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle) -> Step<T> {
+    let stage = match obstacle {
+        Obstacle::Checkpoint => 1,
+        Obstacle::CatchUp(_) => 2,
+        Obstacle::Changing if bar.position() >= 2 => 3,
+        _ => 0,
+    };
+    bar.set_position(bar.position().max(stage));
+    bar.set_message(super::line(obstacle));
+    Step::Waits(obstacle.to_string())
+}
+
+/// A member that takes a wish from here. The named one comes first, because it may have a local socket.
+fn entrance(set: &mut Set) -> Option<Contact> {
+    let takes_it = |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some();
+    let named = set.contact(set.named()).ok().filter(|named| named.said.members.contains(named.id()));
+    let follows = |member: &Contact| !member.said.primary.is_empty() && member.said.unready.is_empty();
+    named.filter(|named| follows(named) && takes_it(named)).or_else(|| {
+        let mut members: Vec<Contact> = set.survey().into_values().flatten().collect();
+        members.sort_by_key(|member| (!member.leads(), !follows(member)));
+        members.into_iter().find(takes_it)
+    })
+}
+
+fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
+    let mut is_repeated = false;
+    set.wait(set.timeout, |set| {
+        let request = Request::Wish { edit: edit.clone(), is_repeated };
+        let Some(member) = entrance(set) else {
+            // Its refusal says what is missing.
+            let refusal = (!is_repeated).then(|| set.primary()?.entrance_for(&request)).transpose()?;
+            return Ok(Step::Waits(
+                refusal
+                    .map_or("no member that takes commands from here answers", |_| "the primary changes")
+                    .to_owned(),
+            ));
+        };
+        let answer = member.ask(&request);
+        is_repeated = true;
+        match answer {
+            Ok((Answer::Wanted(wanted), _)) => Ok(Step::Done(*wanted)),
+            Ok((Answer::Waits(obstacle), _)) => Ok(waits(bar, &obstacle)),
+            Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
+            Ok((Answer::Failed(why), _)) => Err(why),
+            Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
+            Err(Unanswered(why)) => Ok(Step::Waits(why)),
+        }
+    })
+}
+
+fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
+    match (obstacle, edit) {
+        (Obstacle::NoMajority(_), _) => format!("{obstacle} (--force makes the change all the same)"),
+        (Obstacle::EarlierRelease(_), Edit::Add(_)) => {
+            format!("{obstacle} (--voting adds it with its vote at once)")
+        }
+        (Obstacle::EarlierPrimary(_), _) => {
+            format!("{obstacle}: make another member the primary with `rsl transfer`")
+        }
+        _ => obstacle.to_string(),
+    }
+}
+
+fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Result<(), String> {
+    let mut source = set.named();
+    let watched = set.wait(set.timeout, |set| {
+        set.learn(last.configuration, &last.members);
+        if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
+            return Ok(Step::Done(Err(Obstacle::Replaced.to_string())));
+        } else if is_met(&last.members, edit) {
+            return Ok(Step::Done(Ok(())));
+        }
+        let news = set.contact(source).ok().and_then(|member| member.wanted());
+        let news = news.filter(|news| news.configuration >= last.configuration);
+        if news.as_ref().is_none_or(|news| news.obstacle == Some(Obstacle::NoPrimary)) {
+            // That member may be down, or cut off from the others.
+            let ids = || set.members.nodes.iter().map(|node| node.id);
+            source = ids().skip_while(|id| *id != source).skip(1).chain(ids()).next().unwrap_or(source);
+        }
+        last = news.unwrap_or_else(|| last.clone());
+        Ok(waits(bar, last.obstacle.as_ref().unwrap_or(&Obstacle::Changing)))
+    });
+    watched.map_err(|why| {
+        format!("{why}; the set continues by itself, and `rsl member list` shows how far it is")
+    })?
+}

@@ -1,0 +1,150 @@
+//! Both ends of the copy of a checkpoint between members. One that breaks off continues where it has ended [XFER-55].
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rsl_core_protocol::engine::CheckpointInfo;
+use rsl_core_protocol::types::{Ballot, Decree, MemberId};
+use rsl_core_protocol::wire::Header;
+use rsl_core_storage::{CopyRequest, OpenMode, PartialCopy, PublishError, continuation, copy_checkpoint};
+
+use super::Files;
+
+/// A checkpoint stays for this long after a transfer of it has broken off.
+const KEPT: Duration = Duration::from_secs(120);
+/// The member in the ballot of a request for the rest of a checkpoint. Its ballot number and configuration hold the offset.
+const RESUMES: &str = "RSLresume";
+
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    /// Held during a copy that can be resumed.
+    turn: Mutex<()>,
+    /// What has arrived, and whether its source has answered the last attempt.
+    partial: Mutex<Option<(PartialCopy, bool)>>,
+    /// For each checkpoint, the number of transfers that send it, and until when it stays after those.
+    lent: Mutex<BTreeMap<Decree, (u32, Duration)>>,
+}
+
+/// What has happened to a transfer at its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sending {
+    /// It begins.
+    Begins,
+    /// All bytes have left.
+    Done,
+    /// It has broken off.
+    Broken,
+}
+
+impl Copies {
+    pub(super) fn new(partial: Option<PartialCopy>) -> Copies {
+        Copies { partial: Mutex::new(partial.map(|partial| (partial, true))), ..Copies::default() }
+    }
+}
+
+impl Files {
+    /// Turns the request for a checkpoint into one for the rest of the partial copy, where that is as good. `after`: it would replace the
+    /// state of a replica whose log ends at this decree. Returns the source and the size. It does not wait for the disk.
+    pub(crate) fn resume(
+        &self,
+        request: &mut Header,
+        from: SocketAddrV4,
+        size: u64,
+        after: Option<Decree>,
+    ) -> (SocketAddrV4, u64) {
+        let mut known = self.copies.partial.lock();
+        let Some((partial, is_answered)) = known.as_mut().filter(|_| request.version.has_string_ids()) else {
+            return (from, size);
+        };
+        let is_of_use = after.map_or(partial.decree == request.decree, |last| partial.decree > last);
+        let found = if is_of_use && std::mem::take(is_answered) {
+            (partial.source, partial.size)
+        } else if partial.decree == request.decree {
+            (from, size)
+        } else {
+            return (from, size);
+        };
+        let [a, b, c, d, high @ ..] = partial.offset.to_le_bytes();
+        request.ballot =
+            Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUMES.parse().unwrap_or(MemberId::EMPTY));
+        (request.decree, request.configuration) = (partial.decree, u32::from_le_bytes(high));
+        found
+    }
+
+    /// Copies a checkpoint from a learn stream. With its source, what has arrived is kept if the stream breaks off.
+    pub fn copy_from(
+        &self,
+        from: Option<SocketAddrV4>,
+        (decree, size, promised): (Decree, u64, Ballot),
+        source: &mut dyn io::Read,
+    ) -> Result<CheckpointInfo, PublishError> {
+        let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
+        let (mut source, started) = (self.copying(source), self.timer.elapsed());
+        let copied = match from {
+            None => copy_checkpoint(&self.directory, request, &mut source),
+            Some(from) => {
+                // A cancelled copy may not have ended yet.
+                let _turn = self.copies.turn.lock();
+                let before = self.copies.partial.lock().take().map(|(partial, _)| partial);
+                let copied = self.directory.copy_resumably(from, request, &mut source);
+                let is_silent = matches!(&copied, Err(PublishError::Io(error)) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock));
+                let partial = self.directory.partial_copy();
+                *self.copies.partial.lock() =
+                    partial.map(|partial| (partial, Some(partial) != before && !is_silent));
+                copied
+            }
+        };
+        copied.inspect(|info| {
+            let mut checkpoints = self.checkpoints.lock();
+            checkpoints.copied += 1;
+            checkpoints.made(info, &*self.timer, started);
+            drop(checkpoints);
+            self.alert(info);
+        })
+    }
+
+    /// Deletes a partial copy that a checkpoint has overtaken.
+    pub(super) fn drop_overtaken_copy(&self) {
+        let Some(_turn) = self.copies.turn.try_lock() else { return };
+        if self
+            .copies
+            .partial
+            .lock()
+            .take_if(|(partial, _)| Some(partial.decree) <= self.current_checkpoint())
+            .is_some()
+        {
+            self.directory.drop_partial_copy();
+        }
+    }
+
+    /// For a request that resumes a copy: the bytes to send first, and the offset in the checkpoint from which the rest follows.
+    pub fn rest_for(&self, request: &Header) -> Option<([u8; 16], u64)> {
+        let is_asked = request.ballot.member.as_bytes() == RESUMES.as_bytes()
+            && Some(request.decree) <= self.current_checkpoint();
+        let file = is_asked.then(|| {
+            self.directory.disk().open(&self.checkpoint_path(request.decree), OpenMode::Read).ok()
+        })??;
+        continuation(&*file, u64::from(request.configuration) << 32 | u64::from(request.ballot.id)).ok()
+    }
+
+    /// Keeps a checkpoint while it is sent, and for a while after that has broken off.
+    pub fn note_sending(&self, decree: Decree, news: Sending) {
+        let (mut lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
+        let (running, until) = lent.entry(decree).or_default();
+        *running = if news == Sending::Begins { *running + 1 } else { running.saturating_sub(1) };
+        *until = if news == Sending::Broken { now + KEPT } else { Duration::ZERO };
+        lent.retain(|_, (running, until)| *running > 0 || *until > now);
+    }
+
+    /// The checkpoints that other members still copy.
+    pub(super) fn lent(&self) -> Vec<Decree> {
+        let (lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
+        lent.iter()
+            .filter(|(_, (running, until))| *running > 0 || *until > now)
+            .map(|(decree, _)| *decree)
+            .collect()
+    }
+}

@@ -1,0 +1,420 @@
+//! The way to the members that an operator wants [V7-56].
+//!
+//! Any member takes a [wish](wish), and offers the resulting list to the primary. The primary takes the next [step](step). If that
+//! is not the last one, the new configuration records the wish, so that each later primary continues. Beside members that know no
+//! wishes nothing is recorded, and the offers continue instead.
+
+mod step;
+mod wish;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::step::{Facts, Step, is_same, next_step};
+pub use self::wish::{CookieMaker, Wish, WishState, is_met, named_by};
+use super::{Action, ReplicaNode};
+use crate::engine::{Command, Consensus, Destination, Event, Role, Status};
+use crate::shared::Cookie;
+use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, RareBranch};
+use crate::wire::admin::{Edit, Wanted};
+use crate::wire::{Announcement, MemberNote, Named, Obstacle, WishOffer};
+
+/// The time between two looks while a wish is open.
+const LOOK: Duration = Duration::from_millis(40);
+/// A note counts for this long, and a handover may take it.
+const FRESH: Duration = Duration::from_millis(1500);
+/// An obstacle refuses a single edit when it has lasted for this long. A new primary has not heard from everybody yet.
+const LASTING: Duration = Duration::from_secs(1);
+
+/// A wish that this member has got.
+#[derive(Debug)]
+struct Open {
+    wish: Wish,
+    is_checked: bool,
+    is_recorded: bool,
+    /// The members that it has added or kept. It does not bring back one that somebody has removed since.
+    seen: BTreeSet<MemberId>,
+    /// Since when the primary has named an obstacle that refuses it.
+    blocked_since: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Wishes {
+    open: Vec<Open>,
+    /// The last note of each member, this one included.
+    notes: BTreeMap<MemberId, (Instant, MemberNote)>,
+    pub(super) look_at: Option<Instant>,
+    /// The member whose offer this primary has looked at last.
+    asker: Option<MemberId>,
+    /// The configuration and the ballot in which this primary has last proposed a change, and whether an operator has wanted that.
+    proposed: Option<((u32, Ballot), bool)>,
+    /// Since when a step has been due. It needs signs of life from after that, because a member may have died a moment ago.
+    due_since: Option<Instant>,
+    /// When it has begun to hand over, in which term.
+    handed_over: Option<((u32, Ballot), Instant)>,
+    /// The members that have answered without any configuration. They can begin only with a checkpoint.
+    blank: BTreeSet<MemberId>,
+    /// The primary wants the secondaries to save a first checkpoint, and asks for it again at this time.
+    pub(super) needs_checkpoint: bool,
+    copies_at: Instant,
+}
+
+/// The members of the executed state, without the recorded wish, and that wish.
+fn members_of(status: &Status) -> (MemberSet, Option<MemberSet>) {
+    let members = &status.state_members;
+    (
+        members.without_wish().unwrap_or_else(|| MemberSet::clone(members)),
+        members.wish(status.state_configuration),
+    )
+}
+
+impl Wishes {
+    pub(super) fn take_note(&mut self, now: Instant, member: MemberId, note: MemberNote) {
+        self.look_at = self.look_at.or(note.is_asking.then_some(now));
+        self.notes.insert(member, (now, note));
+    }
+
+    pub(super) fn note_answer(&mut self, member: MemberId, configuration: u32) {
+        if configuration == 0 {
+            self.blank.insert(member)
+        } else {
+            self.blank.remove(&member)
+        };
+    }
+
+    pub(super) fn enter(&mut self, now: Instant, members: &MemberSet) {
+        self.notes.retain(|member, _| members.contains(*member));
+        self.blank.retain(|member| members.contains(*member));
+        self.look_at = Some(now);
+    }
+
+    /// The fresh note of a member that has executed this configuration.
+    fn note(&self, now: Instant, member: MemberId, number: u32) -> Option<&MemberNote> {
+        let (at, note) = self.notes.get(&member)?;
+        (now.since(*at) < FRESH && note.configuration == number).then_some(note)
+    }
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// Takes an operator's wish.
+    pub fn wish(&mut self, now: Instant, wish: Wish) {
+        let is_checked = wish.is_repeated;
+        self.wishes.open.push(Open {
+            wish,
+            is_checked,
+            is_recorded: false,
+            seen: BTreeSet::new(),
+            blocked_since: None,
+        });
+        self.wishes.look_at = Some(now);
+    }
+
+    /// Whether a caller waits here.
+    pub const fn has_open_wishes(&self) -> bool {
+        !self.wishes.open.is_empty()
+    }
+
+    /// The present members, and the recorded wish with what it waits for.
+    pub fn wanted(&self, now: Instant) -> Wanted {
+        let status = self.core.status();
+        let (members, wanted) = members_of(&status);
+        let obstacle = wanted.is_some().then(|| self.obstacle(now, &status));
+        Wanted { configuration: status.state_configuration, members, wanted, obstacle }
+    }
+
+    /// Sees each change that goes to the engine, whoever has asked for it.
+    pub(super) fn note_change(&mut self, command: &Command) {
+        if let Command::ChangeConfiguration { token, .. } = command {
+            let term = (self.core.reached().1, self.core.promised());
+            self.wishes.proposed = Some((term, Cookie(token.0) == Cookie::OPERATOR));
+        }
+    }
+
+    pub(super) fn watch_wishes(&mut self, now: Instant, is_due: bool, actions: &mut Vec<Action>) {
+        if !(is_due || self.wishes.look_at.is_some_and(|at| at <= now)) {
+            return;
+        }
+        self.wishes.look_at = None;
+        let Some(header) = self.identity.as_ref().map(|identity| identity.header(&self.core)) else { return };
+        let (status, own) = (self.core.status(), self.settings.engine.member);
+        // A new configuration has to elect a primary. The last one does not wait for the election delay.
+        if let Some((_, true)) =
+            self.wishes.proposed.take_if(|((number, _), _)| *number < status.configuration)
+        {
+            self.events.push(Event::Command(Command::AttemptPromotion));
+        }
+        let (present, recorded) = members_of(&status);
+        let mut note = MemberNote::default();
+        note.configuration = status.state_configuration;
+        note.is_ready = status.configuration == status.state_configuration && self.unready(now).is_none();
+        let last = self.wishes.note(now, own, note.configuration);
+        (note.obstacle, note.obstacle_of) =
+            last.map(|last| (last.obstacle.clone(), last.obstacle_of)).unwrap_or_default();
+        self.wishes.notes.insert(own, (now, note.clone()));
+        note.offer = self.follow_wishes(now, &status, &present, recorded.as_ref());
+        note.is_asking = !self.wishes.open.is_empty();
+        self.wishes.notes.insert(own, (now, note.clone()));
+        note.obstacle = self.lead_to_wish(now, &status, &present, recorded.as_ref());
+        note.obstacle_of = self.wishes.asker.take();
+        self.wishes.notes.insert(own, (now, note.clone()));
+        self.get_checkpoint(now, &status, note.obstacle == Some(Obstacle::Checkpoint));
+
+        let is_member = status.role != Role::Inactive;
+        let is_asked = self.wishes.notes.values().any(|(at, note)| note.is_asking && now.since(*at) < FRESH);
+        let is_behind = status.configuration > status.state_configuration;
+        note.is_asking |= self.wishes.due_since.is_some();
+        if note.is_asking || (is_member && (is_asked || is_behind || recorded.is_some())) {
+            // A wish can wait for days, and then only a caller needs quick news.
+            let is_quick = is_asked
+                || !matches!(self.obstacle(now, &status), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
+            self.wishes.look_at = is_quick.then(|| now + LOOK);
+            let peers = self.summaries.members.nodes.iter().map(|node| node.id);
+            for peer in peers
+                .filter(|peer| *peer != own && self.has_feature(*peer, Announcement::WISHES) == Some(true))
+            {
+                actions.push(Action::Send(
+                    Destination::Peer(peer),
+                    Named::MemberNote(header, note.clone()).into(),
+                ));
+            }
+        }
+    }
+
+    /// Whether a member has this feature, as far as it was ever heard.
+    pub(super) fn has_feature(&self, member: MemberId, feature: u64) -> Option<bool> {
+        Some(self.identity.as_ref()?.features_of(member)? & feature != 0)
+    }
+
+    /// What the primary has said last.
+    fn obstacle(&self, now: Instant, status: &Status) -> Obstacle {
+        let Some(primary) = status.current_primary else { return Obstacle::NoPrimary };
+        match self.wishes.note(now, primary, status.state_configuration) {
+            Some(note) => note.obstacle.clone().unwrap_or(Obstacle::Changing),
+            None if self.has_feature(primary, Announcement::WISHES) == Some(false) => {
+                Obstacle::EarlierPrimary(primary)
+            }
+            None => Obstacle::NoPrimary,
+        }
+    }
+
+    /// Whether a member may vote and has applied nearly everything. One of an earlier release says only the former.
+    fn is_ready(&self, now: Instant, status: &Status, member: MemberId) -> bool {
+        if self.has_feature(member, Announcement::WISHES) == Some(false) {
+            self.links.summarized_process(member).is_none() || self.summaries.sound.contains(&member)
+        } else {
+            self.wishes.note(now, member, status.state_configuration).is_some_and(|note| note.is_ready)
+        }
+    }
+
+    /// Tells the callers how far their wishes are. Returns the list for the oldest one that the configuration lacks.
+    fn follow_wishes(
+        &mut self,
+        now: Instant,
+        status: &Status,
+        present: &MemberSet,
+        recorded: Option<&MemberSet>,
+    ) -> Option<WishOffer> {
+        let (mut offer, mut all) = (None, std::mem::take(&mut self.wishes.open));
+        all.retain_mut(|open| {
+            let state =
+                self.follow_wish(now, status, (present, recorded.unwrap_or(present)), open, &mut offer);
+            (open.wish.watch)(&state) && matches!(state, WishState::Offered(_) | WishState::Recorded(_))
+        });
+        self.wishes.open = all;
+        offer
+    }
+
+    fn follow_wish(
+        &self,
+        now: Instant,
+        status: &Status,
+        (present, wanted): (&MemberSet, &MemberSet),
+        open: &mut Open,
+        offer: &mut Option<WishOffer>,
+    ) -> WishState {
+        let (edit, own) = (&open.wish.edit, self.settings.engine.member);
+        if !open.is_checked {
+            if status.configuration > status.state_configuration {
+                return WishState::Offered(Obstacle::Changing);
+            } else if let Err(why) = wish::check_edit(present, wanted, edit) {
+                return WishState::Invalid(why);
+            }
+            open.is_checked = true;
+        }
+        let (named, obstacle) = (named_by(edit), self.obstacle(now, status));
+        if is_met(wanted, edit) && is_met(present, edit) {
+            open.is_recorded = true;
+            // A list may keep a member that is down.
+            let is_awaited = |member: &MemberId| !matches!(edit, Edit::Set(_)) || *member == own;
+            let behind: Vec<MemberId> = named
+                .into_iter()
+                .filter(|member| is_awaited(member) && !self.is_ready(now, status, *member))
+                .collect();
+            return if status.role == Role::Inactive {
+                WishState::Done
+            } else if !behind.is_empty() {
+                WishState::Recorded(Obstacle::CatchUp(behind))
+            } else if self.core.unready(now).is_some() {
+                WishState::Recorded(Obstacle::NoPrimary)
+            } else {
+                WishState::Done
+            };
+        } else if is_met(wanted, edit) {
+            open.is_recorded = true;
+            return WishState::Recorded(obstacle);
+        }
+        let has_lost_one = open.seen.iter().any(|member| !present.contains(*member));
+        open.seen.extend(named.into_iter().filter(|member| present.contains(*member)));
+        let Some(mut members) = wish::applied(wanted, edit).filter(|_| !open.is_recorded && !has_lost_one)
+        else {
+            return WishState::Refused(Obstacle::Replaced);
+        };
+        if let Some(cookie) = &open.wish.cookie {
+            members.cookie = cookie(&members);
+        }
+        if let Err(why) = members.verify(status.version) {
+            return WishState::Invalid(why.to_string());
+        } else if !status.version.has_configuration() {
+            return WishState::Invalid("protocol versions 1 and 2 cannot change members".to_owned());
+        } else if status.role == Role::Inactive {
+            return WishState::Invalid(format!("replica {own} is not a member"));
+        } else if offer.is_some() {
+            return WishState::Offered(Obstacle::Changing);
+        }
+        let is_patient = matches!(edit, Edit::Set(_));
+        let is_ours = |primary| {
+            self.wishes
+                .note(now, primary, status.state_configuration)
+                .is_some_and(|note| note.obstacle_of == Some(own))
+        };
+        let is_blocked = match obstacle {
+            Obstacle::EarlierPrimary(_) => true,
+            Obstacle::EarlierRelease(_) => status.current_primary.is_some_and(is_ours),
+            Obstacle::NoMajority(_) => !is_patient && status.current_primary.is_some_and(is_ours),
+            _ => false,
+        };
+        open.blocked_since = open.blocked_since.or(Some(now)).filter(|_| is_blocked);
+        if open.blocked_since.is_some_and(|since| now.since(since) >= LASTING) {
+            return WishState::Refused(obstacle);
+        }
+        let mut made = WishOffer::default();
+        (made.members, made.is_patient, made.is_forced) = (members, is_patient, open.wish.is_forced);
+        made.newcomers.clone_from(&open.wish.newcomers);
+        *offer = Some(made);
+        WishState::Offered(obstacle)
+    }
+
+    /// A primary takes the next step. Returns what the wish waits for.
+    fn lead_to_wish(
+        &mut self,
+        now: Instant,
+        status: &Status,
+        present: &MemberSet,
+        recorded: Option<&MemberSet>,
+    ) -> Option<Obstacle> {
+        let (own, number) = (self.settings.engine.member, status.state_configuration);
+        let (term, due_since) = ((status.configuration, status.promised), self.wishes.due_since.take());
+        if status.role != Role::Primary || !self.state.admission.is_open() {
+            return None;
+        }
+        let offer_of =
+            |member: &MemberId| Some((*member, self.wishes.note(now, *member, number)?.offer.clone()?));
+        let is_valid = |(_, offer): &(MemberId, WishOffer)| offer.members.verify(status.version).is_ok();
+        let (asker, offer) = self.wishes.notes.keys().filter_map(offer_of).find(is_valid).unzip();
+        self.wishes.asker = asker;
+        let wanted = offer.as_ref().map(|offer| &offer.members).or(recorded)?;
+        if number != status.configuration || self.wishes.proposed.is_some_and(|(last, _)| last == term) {
+            return Some(Obstacle::Changing);
+        }
+        let has = |member, feature| {
+            let mut newcomers = offer.iter().flat_map(|offer| &offer.newcomers);
+            let stated = newcomers.find(|(id, _)| *id == member).map(|(_, features)| features & feature != 0);
+            self.has_feature(member, feature).filter(|_| present.contains(member)).or(stated)
+        };
+        let has_acknowledged = |member| {
+            status.votes.iter().any(|(id, vote)| *id == member && now.since(vote.at) < self.absences.lately())
+        };
+        let is_forced = offer.as_ref().is_some_and(|offer| offer.is_forced);
+        let votes = |member| present.get(member).is_some_and(|node| node.is_voting());
+        let handed_over = self.wishes.handed_over.filter(|(last, _)| *last == term).map(|(_, at)| at);
+        let facts = Facts {
+            primary: own,
+            has_checkpoint: self.files.current_checkpoint().is_some(),
+            may_hand_over: handed_over.is_none_or(|at| now.since(at) < FRESH),
+            follows: &|member| member == own || has_acknowledged(member) || (is_forced && votes(member)),
+            is_ready: &|member| self.is_ready(now, status, member),
+            is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
+        };
+        let (step, since) = (next_step(present, wanted, &facts), due_since.unwrap_or(now));
+        let lives = |member| {
+            let is_noted = self.wishes.notes.get(&member).is_some_and(|(at, _)| *at > since);
+            member == own
+                || is_forced
+                || is_noted
+                || status.votes.iter().any(|(id, vote)| *id == member && vote.at > since)
+        };
+        let proved = Facts { follows: &|member| (facts.follows)(member) && lives(member), ..facts };
+        if !matches!(step, Step::Wait(_)) && next_step(present, wanted, &proved) != step {
+            self.wishes.due_since = Some(since);
+            return Some(Obstacle::Changing);
+        }
+        let (nodes, obstacle) = match step {
+            Step::Change(nodes) => (nodes, Obstacle::Changing),
+            Step::HandOver(successor) => {
+                if handed_over.is_none() {
+                    RareBranch::LeftForWish.reached();
+                    self.wishes.handed_over = Some((term, now));
+                    self.events.push(Event::HandOver(successor));
+                    self.wants_links = true;
+                }
+                return Some(Obstacle::Changing);
+            }
+            // A change to the same members records a new wish.
+            Step::Wait(obstacle) => match (&obstacle, &offer) {
+                (Obstacle::CatchUp(_), Some(_)) => (present.nodes.clone(), obstacle),
+                (Obstacle::NoMajority(_), Some(offer)) if offer.is_patient => {
+                    (present.nodes.clone(), obstacle)
+                }
+                _ => return Some(obstacle),
+            },
+        };
+        let next = MemberSet { nodes, cookie: wanted.cookie.clone() };
+        // An earlier release would show the wish to the application, as a part of its cookie.
+        let knows_wishes = |member| {
+            has(member, Announcement::WISHES).unwrap_or(recorded.is_some() && present.contains(member))
+        };
+        let records = !is_same(&next, wanted) && next.nodes.iter().all(|node| knows_wishes(node.id));
+        let with_wish = records.then(|| next.with_wish(number.saturating_add(1), &wanted.nodes)).flatten();
+        if with_wish.is_some() || obstacle == Obstacle::Changing || recorded.is_some() {
+            RareBranch::ChangedForWish.reached();
+            // It fails if the replica has just lost the leadership, and then the next primary continues.
+            let _ = self.state.admission.change(
+                Arc::new(with_wish.unwrap_or(next)),
+                status.version,
+                Cookie::OPERATOR,
+            );
+        }
+        Some(obstacle)
+    }
+
+    /// A member without any checkpoint gets one when a new member needs that. A primary copies it, because its state may hold
+    /// changes that are not replicated yet.
+    fn get_checkpoint(&mut self, now: Instant, status: &Status, is_awaited: bool) {
+        let is_needed = (is_awaited || !self.wishes.blank.is_empty())
+            && self.files.current_checkpoint().is_none()
+            && status.passed > Decree::ZERO;
+        let copies = is_needed && (status.role == Role::Primary || status.is_primary);
+        self.summaries.has_answer |= copies && !self.wishes.needs_checkpoint;
+        self.wishes.needs_checkpoint = copies;
+        if is_needed && now >= self.wishes.copies_at && !status.saving {
+            self.wishes.copies_at = now + LASTING / 4;
+            self.events.push(if copies {
+                Event::CopyCheckpoint(Decree(1))
+            } else {
+                Event::SaveCheckpoint(Decree(1))
+            });
+            self.wants_links = true;
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! An operator's wish at the member that has got it. That member offers it to each primary until the configuration has it.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use super::step::{is_at, is_same};
+use crate::changes::edited;
+use crate::types::{MemberId, MemberSet};
+use crate::wire::Obstacle;
+use crate::wire::admin::Edit;
+
+/// How far a wish has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WishState {
+    /// Only this member has it, and would forget it at a restart.
+    Offered(Obstacle),
+    /// It is committed, so each primary continues with it.
+    Recorded(Obstacle),
+    /// The set has these members, and the ones that it names are ready.
+    Done,
+    /// It has ended for this reason.
+    Refused(Obstacle),
+    /// It does not fit the members, or they could not be used.
+    Invalid(String),
+}
+
+/// Makes the application's cookie for these members.
+pub type CookieMaker = Box<dyn Fn(&MemberSet) -> Bytes + Send>;
+
+/// A change of the wanted members.
+pub struct Wish {
+    /// What changes.
+    pub edit: Edit,
+    /// Without one, the cookie stays.
+    pub cookie: Option<CookieMaker>,
+    /// It may have been fulfilled since the caller has first asked for it.
+    pub is_repeated: bool,
+    /// It is made even if no majority of the new voters works.
+    pub is_forced: bool,
+    /// The features that the new members have announced.
+    pub newcomers: Vec<(MemberId, u64)>,
+    /// Hears the state several times a second. With false, it takes back what is not recorded yet.
+    pub watch: Box<dyn FnMut(&WishState) -> bool + Send>,
+}
+
+impl fmt::Debug for Wish {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Wish").field("edit", &self.edit).finish_non_exhaustive()
+    }
+}
+
+/// Whether these members are what the edit asks for.
+#[must_use]
+pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
+    applied(members, edit).is_some_and(|after| is_same(&after, members))
+}
+
+/// Like [`edited`], but an edit that is already made changes nothing. `None` if its member is gone.
+pub(super) fn applied(members: &MemberSet, edit: &Edit) -> Option<MemberSet> {
+    match edit {
+        Edit::Add(node) if let Some(known) = members.get(node.id) => match node.is_voting() {
+            _ if !is_at(known, node) => None,
+            true => edited(members, &Edit::Promote(node.id)).ok(),
+            false => Some(members.clone()).filter(|_| !known.is_voting()),
+        },
+        Edit::Remove(id) if !members.contains(*id) => Some(members.clone()),
+        _ => edited(members, edit).ok(),
+    }
+}
+
+/// Refuses a new edit that names the wrong member. One that continues an unfinished change is fine.
+pub(super) fn check_edit(present: &MemberSet, wanted: &MemberSet, edit: &Edit) -> Result<(), String> {
+    let continues = match edit {
+        Edit::Add(node) => present
+            .get(node.id)
+            .is_some_and(|known| is_at(known, node) && !known.is_voting() && node.is_voting()),
+        Edit::Remove(id) => present.contains(*id),
+        _ => false,
+    };
+    if continues {
+        return Ok(());
+    }
+    // A member that is still there cannot come back at another address.
+    matches!(edit, Edit::Add(_)).then(|| edited(present, edit)).transpose()?;
+    edited(wanted, edit).map(drop)
+}
+
+/// The members that the edit gives a place or a vote.
+#[must_use]
+pub fn named_by(edit: &Edit) -> Vec<MemberId> {
+    match edit {
+        Edit::Add(node) | Edit::Move(node) => vec![node.id],
+        Edit::Promote(id) => vec![*id],
+        Edit::Set(nodes) => nodes.iter().map(|node| node.id).collect(),
+        _ => Vec::new(),
+    }
+}

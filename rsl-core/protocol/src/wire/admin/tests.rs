@@ -1,0 +1,102 @@
+//! The requests of tools and their answers keep their bytes.
+
+use super::*;
+
+/// Checks that the bytes give the value back, and that each shorter part is an error.
+fn round_trip<T: PartialEq + std::fmt::Debug>(
+    value: &T,
+    bytes: &Bytes,
+    decode: fn(&Bytes) -> Result<T, DecodeError>,
+) {
+    assert_eq!(size(bytes.first_chunk().unwrap(), MAX_ANSWER), Ok(bytes.len()));
+    assert_eq!(&decode(bytes).unwrap(), value);
+    assert!((0..bytes.len()).all(|end| decode(&bytes.slice(..end)).is_err()), "{value:?}");
+}
+
+/// [XFER-52]
+#[test]
+fn an_earlier_release_reads_a_copy_as_the_request_that_it_knows() {
+    for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
+        let bytes = Request::copy(at_least, Duration::from_secs(5), true).encode().unwrap();
+        assert_eq!(Request::decode(&bytes), Ok(Request::Copy { at_least, pause_ms: 1250, is_spare: true }));
+        assert!(Request::decode(&bytes.slice(..bytes.len() - 1)).is_err());
+        assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0, 1]].concat());
+    }
+}
+
+/// [V7-45]
+#[test]
+fn the_identity_of_the_set_follows_the_fields_of_a_copy() {
+    let copy = Request::copy(Some(Decree(9)), Duration::from_secs(5), true);
+    let within = copy.clone().within(SetId::from_bytes([7; 16]));
+    let bytes = within.encode().unwrap();
+    assert_eq!(bytes[HEAD..], [&copy.encode().unwrap()[HEAD..], &[7; 16]].concat());
+    assert_eq!(Request::decode(&bytes), Ok(within));
+}
+
+#[test]
+fn requests_and_answers_come_back_whole_or_not_at_all() {
+    let id: MemberId = "a b".parse().unwrap();
+    let node =
+        Node { id, ip: [10, 0, 0, 1].into(), rsl_port: 1, learn_port: 7, app_port: 0, host_name: "h".into() };
+    let edits = [
+        Edit::Add(node.voting(false)),
+        Edit::Promote(id),
+        Edit::Remove(id),
+        Edit::Demote(id),
+        Edit::Move(node.clone()),
+    ];
+    let changes = edits
+        .into_iter()
+        .zip([true, false, true, true, true])
+        .map(|(edit, force)| Request::Change { edit, force });
+    for request in changes.chain([
+        Request::Describe,
+        Request::Transfer(id),
+        Request::Checkpoint(Decree(9)),
+        Request::State(Decree(9)),
+        Request::Backup,
+        Request::CopyCheckpoint(Decree(9)),
+        Request::Findings,
+        Request::Check,
+        Request::TakeState(id),
+        Request::ResetTime,
+        Request::Wanted,
+        Request::Resume(9),
+        Request::Wish { edit: Edit::Set(vec![node.clone()]), is_repeated: true },
+    ]) {
+        round_trip(&request, &request.encode().unwrap(), Request::decode);
+    }
+    let description = Description {
+        member: id,
+        configuration: 2,
+        members: MemberSet { nodes: vec![node], cookie: "c".into() },
+        accepted: Decree(5),
+        passed: Decree(4),
+        unready: "why".into(),
+        admin: "tls".into(),
+        followers: vec![(id, Decree(3))],
+        ..Description::default()
+    };
+    for answer in [
+        Answer::Description(Box::new(description)),
+        Answer::Done,
+        Answer::NotPrimary,
+        Answer::Failed("é".into()),
+        Answer::File(8),
+        Answer::Waits(Obstacle::CatchUp(vec![id])),
+        Answer::Refused(Obstacle::EarlierPrimary(id)),
+    ] {
+        round_trip(&answer, &answer.encode().unwrap(), Answer::decode);
+    }
+    let findings = Answer::Findings(Box::new(Findings {
+        requests: vec![(Decree(2), 3)],
+        service: Some(ServiceReport { digests: vec![(Decree(4), 5)], ..ServiceReport::default() }),
+        differences: "which".into(),
+        has_stopped: true,
+        ..Findings::default()
+    }));
+    assert_eq!(Answer::decode(&findings.encode().unwrap()), Ok(findings));
+    assert!(size(b"RSLADMIN\x01\x10\0\0", 4096).is_err());
+    assert!(size(b"RSLADMIX\x01\0\0\0", 4096).is_err());
+}

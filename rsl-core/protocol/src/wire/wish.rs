@@ -1,0 +1,214 @@
+//! The members that an operator wants, and what keeps a set from having them [V7-56].
+//!
+//! A configuration that is on the way to other members names them at the end of its cookie. So the wish is committed, copied and
+//! replaced together with the members, and needs no record of its own.
+
+use std::fmt;
+
+use bytes::{Bytes, BytesMut};
+
+use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
+use super::parcel::Field;
+use super::{DecodeError, checksum};
+use crate::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVersion};
+
+const MAGIC: &[u8; 8] = b"RSLWISH1";
+const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
+
+impl MemberSet {
+    /// These members as the configuration `number`, with a wish for others. `None` if the cookie has no room for that.
+    #[must_use]
+    pub fn with_wish(&self, number: u32, wanted: &[Node]) -> Option<MemberSet> {
+        let wanted = encoded(wanted);
+        let (sum, length) = (self.seal(number, &wanted), u32::try_from(wanted.len()).ok()?);
+        let cookie = [&self.cookie[..], &wanted, &length.to_le_bytes(), &sum.to_le_bytes(), MAGIC].concat();
+        (cookie.len() <= MAX_MEMBER_SET_COOKIE)
+            .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
+    }
+
+    /// These members with the cookie of the application alone. `None` if the cookie has nothing else.
+    #[must_use]
+    pub fn without_wish(&self) -> Option<MemberSet> {
+        let (cookie, ..) = self.split_cookie()?;
+        Some(MemberSet { nodes: self.nodes.clone(), cookie })
+    }
+
+    /// The wanted members, if these are the configuration `number`. A wish is void when a tool has put the cookie elsewhere.
+    #[must_use]
+    pub fn wish(&self, number: u32) -> Option<MemberSet> {
+        let (cookie, wanted, _) =
+            self.split_cookie().filter(|(_, wanted, sum)| *sum == self.seal(number, wanted))?;
+        Some(MemberSet { cookie, ..MemberSet::read(&mut Reader::new(&wanted)).ok()? })
+    }
+
+    fn split_cookie(&self) -> Option<(Bytes, Bytes, u64)> {
+        let (rest, sum) = self.cookie.strip_suffix(MAGIC)?.split_last_chunk()?;
+        let (rest, length) = rest.split_last_chunk()?;
+        let own = rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?;
+        Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
+    }
+
+    /// It covers only the ids, because version 3 does not carry every port.
+    fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
+        let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
+        checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())
+    }
+}
+
+fn encoded(nodes: &[Node]) -> Bytes {
+    let mut out = BytesMut::new();
+    MemberSet { nodes: nodes.to_vec(), cookie: Bytes::new() }.put(&mut out);
+    out.freeze()
+}
+
+/// Only verified sets are sent, and those can be encoded.
+impl Field for MemberSet {
+    fn size(&self) -> usize {
+        usize::try_from(super::member_set_size(self, LAYOUT)).unwrap_or_default()
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        let _ = encode_member_set(self, LAYOUT, CookieLimit::OwnLog, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        from.member_set(LAYOUT, CookieLimit::OwnLog)
+    }
+}
+
+impl Field for MemberId {
+    fn size(&self) -> usize {
+        64
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        // This layout holds every id.
+        let _ = put_member_id(*self, LAYOUT, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        from.member_id(LAYOUT)
+    }
+}
+
+/// Why a set does not have the wanted members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The next step is under way.
+    Changing,
+    /// No primary has answered.
+    NoPrimary,
+    /// A new member starts from a checkpoint, and the primary has none yet.
+    Checkpoint,
+    /// These members have not applied nearly everything yet.
+    CatchUp(Vec<MemberId>),
+    /// Without these members, which do not follow the primary, the new voters are no majority.
+    NoMajority(Vec<MemberId>),
+    /// These members do not know non-voting ones.
+    EarlierRelease(Vec<MemberId>),
+    /// This primary knows no wishes.
+    EarlierPrimary(MemberId),
+    /// A later wish, or a forced change, has taken its place.
+    Replaced,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let each = |ids: &[MemberId], what: &str| {
+            ids.iter().map(|id| format!("member {id} {what}")).collect::<Vec<_>>().join("; ")
+        };
+        const EARLIER: &str = "runs the legacy library or an earlier release";
+        match self {
+            Obstacle::Changing => f.write_str("the members are being changed"),
+            Obstacle::NoPrimary => f.write_str("no primary answers (see docs/RECOVERY.md#no-primary)"),
+            Obstacle::Checkpoint => f.write_str(
+                "a new member needs a checkpoint to start from, and the primary has none yet (see docs/RECOVERY.md#checkpoints-fail)",
+            ),
+            Obstacle::CatchUp(ids) => write!(
+                f,
+                "{} (see docs/RECOVERY.md#a-member-falls-behind)",
+                each(ids, "catches up, loads its state or is down")
+            ),
+            Obstacle::NoMajority(ids) => {
+                write!(f, "the new set would have no majority: {}", each(ids, "does not answer, or has acknowledged no vote lately"))
+            }
+            Obstacle::EarlierRelease(ids) => write!(f, "{}, which does not know non-voting members", each(ids, EARLIER)),
+            Obstacle::EarlierPrimary(id) => write!(f, "the primary, member {id}, {EARLIER}"),
+            Obstacle::Replaced => f.write_str("another change of the members has taken the place of this one"),
+        }
+    }
+}
+
+/// A number and a list of members. The number of a later release reads as [`Obstacle::Changing`].
+impl Field for Obstacle {
+    fn size(&self) -> usize {
+        self.parts().size()
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        self.parts().put(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (number, ids) = <(u64, Vec<MemberId>)>::read(from)?;
+        Ok(match number {
+            1 => Obstacle::NoPrimary,
+            2 => Obstacle::Checkpoint,
+            3 => Obstacle::CatchUp(ids),
+            4 => Obstacle::NoMajority(ids),
+            5 => Obstacle::EarlierRelease(ids),
+            6 => Obstacle::EarlierPrimary(ids.first().copied().unwrap_or(MemberId::EMPTY)),
+            7 => Obstacle::Replaced,
+            _ => Obstacle::Changing,
+        })
+    }
+}
+
+impl Obstacle {
+    fn parts(&self) -> (u64, Vec<MemberId>) {
+        match self {
+            Obstacle::Changing => (0, Vec::new()),
+            Obstacle::NoPrimary => (1, Vec::new()),
+            Obstacle::Checkpoint => (2, Vec::new()),
+            Obstacle::CatchUp(ids) => (3, ids.clone()),
+            Obstacle::NoMajority(ids) => (4, ids.clone()),
+            Obstacle::EarlierRelease(ids) => (5, ids.clone()),
+            Obstacle::EarlierPrimary(id) => (6, vec![*id]),
+            Obstacle::Replaced => (7, Vec::new()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(ids: &[u64], cookie: &'static str) -> MemberSet {
+        let node = |id: &u64| Node {
+            id: MemberId::from_number(*id),
+            ip: [10, 0, 0, 1].into(),
+            rsl_port: 1,
+            learn_port: 7,
+            app_port: 0,
+            host_name: "h".into(),
+        };
+        MemberSet { nodes: ids.iter().map(node).collect(), cookie: cookie.into() }
+    }
+
+    /// [V7-56]
+    #[test]
+    fn a_wish_holds_only_for_its_configuration() {
+        let (present, wanted) = (set(&[1, 2, 4], "own"), set(&[1, 4], "own"));
+        let recorded = present.with_wish(5, &wanted.nodes).unwrap();
+        assert_eq!((recorded.wish(5), recorded.without_wish()), (Some(wanted), Some(present.clone())));
+        let moved = MemberSet { nodes: set(&[7], "").nodes, ..recorded.clone() };
+        assert_eq!(
+            [recorded.wish(6), moved.wish(5), present.wish(5), present.without_wish()],
+            [const { None }; 4]
+        );
+        assert_eq!(moved.without_wish(), Some(set(&[7], "own")));
+        let full = MemberSet { cookie: vec![0; MAX_MEMBER_SET_COOKIE - 50].into(), ..present };
+        assert_eq!(full.with_wish(5, &full.nodes), None);
+    }
+}

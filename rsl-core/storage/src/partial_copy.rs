@@ -1,0 +1,154 @@
+//! The copy of a checkpoint that has broken off, and its continuation [XFER-55].
+//!
+//! What has arrived stays in `Temp`, also across a restart. The source proves that its file begins with the same bytes, because the
+//! checkpoints of two members may differ although they hold the same state.
+
+use std::io::{self, Read};
+use std::net::SocketAddrV4;
+use std::path::PathBuf;
+
+use super::checkpoint_reader::read_header;
+use super::checkpoint_writer::{CopyRequest, PublishError, Scratch, begin_copy, finish_copy};
+use super::directory::Directory;
+use super::disk::{DiskFile, OpenMode};
+use crate::engine::CheckpointInfo;
+use crate::format::{CheckpointHeader, TEMP_DIRECTORY, read_exact_at};
+use crate::types::Decree;
+use crate::wire::Checksum;
+
+/// The first bytes of a continuation. No checkpoint begins so.
+const MAGIC: [u8; 8] = *b"RSLRESUM";
+/// The proof covers so many bytes before the continuation, which may be in a block without a checksum yet.
+const OVERLAP: u64 = 4096;
+
+/// A checkpoint of which only the beginning is here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartialCopy {
+    /// The learn port that it comes from.
+    pub source: SocketAddrV4,
+    /// Its decree.
+    pub decree: Decree,
+    /// Its whole size.
+    pub size: u64,
+    /// The number of bytes after the header that are here.
+    pub offset: u64,
+}
+
+/// The source that the name of a file in `Temp` gives, if that is a partial copy.
+pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
+    name.strip_prefix("Copy-")?.strip_suffix(".tmp")?.replace('-', ":").parse().ok()
+}
+
+/// What a source sends in place of the header and the first `offset` bytes after it, and where it continues in its file.
+///
+/// # Errors
+/// When the file has no blocks, is too short, or cannot be read.
+pub fn continuation(file: &dyn DiskFile, offset: u64) -> io::Result<([u8; 16], u64)> {
+    let (header, _) = read_header(file, file.size()?).map_err(io::Error::other)?;
+    let (start, block) = (header.encoded_len(), u64::from(header.block_size));
+    let body = header.size.saturating_sub(start);
+    if block < 8 || offset > body {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    let mut sum = Checksum::new();
+    sum.update([header.executed.0, body, block, offset].map(u64::to_le_bytes).as_flattened());
+    let sums = (1..=offset / block).map(|count| (count * block, 8));
+    for (end, length) in sums.chain([(offset, offset.min(OVERLAP))]) {
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
+        read_exact_at(file, start + end - length, &mut bytes)?;
+        sum.update(&bytes);
+    }
+    let mut head = [0; 16];
+    head.copy_from_slice([MAGIC, sum.value().to_le_bytes()].as_flattened());
+    Ok((head, start + offset))
+}
+
+impl Directory {
+    fn partial_path(&self, source: SocketAddrV4) -> PathBuf {
+        self.path().join(TEMP_DIRECTORY).join(format!("Copy-{}-{}.tmp", source.ip(), source.port()))
+    }
+
+    fn partial_sources(&self) -> Vec<SocketAddrV4> {
+        let entries = self.disk.list(&self.path().join(TEMP_DIRECTORY)).unwrap_or_default();
+        entries.iter().filter_map(|entry| source_in(&entry.name)).collect()
+    }
+
+    /// The copy that has broken off, if there is one that can be read.
+    #[must_use]
+    pub fn partial_copy(&self) -> Option<PartialCopy> {
+        let source = *self.partial_sources().first()?;
+        let file = self.disk.open(&self.partial_path(source), OpenMode::Read).ok()?;
+        let length = file.size().ok()?;
+        let (header, _) = read_header(&*file, length).ok()?;
+        let offset = length.checked_sub(header.encoded_len()).filter(|offset| *offset > 0)?;
+        (length <= header.size).then_some(PartialCopy {
+            source,
+            decree: header.executed,
+            size: header.size,
+            offset,
+        })
+    }
+
+    /// Deletes it. What cannot be deleted now is deleted before the next copy.
+    pub fn drop_partial_copy(&self) {
+        self.partial_sources()
+            .into_iter()
+            .for_each(|source| drop(self.disk.remove(&self.partial_path(source))));
+    }
+
+    /// Like [`copy_checkpoint`](super::copy_checkpoint), but what has arrived stays if the stream breaks off. The stream may continue the
+    /// [partial copy](Self::partial_copy). Only one such call may run at a time.
+    ///
+    /// # Errors
+    /// Like that function.
+    pub fn copy_resumably(
+        &self,
+        source: SocketAddrV4,
+        request: CopyRequest,
+        stream: &mut dyn Read,
+    ) -> Result<CheckpointInfo, PublishError> {
+        let mut first = Vec::new();
+        stream.take(MAGIC.len() as u64).read_to_end(&mut first)?;
+        if first != MAGIC {
+            let stream = &mut first.as_slice().chain(stream);
+            let (header, expected) = begin_copy(stream, request)?;
+            self.drop_partial_copy();
+            let path = self.partial_path(source);
+            // Only blocks can be compared. And `Temp` may be missing, which a temporary file mends.
+            let kept =
+                (header.block_size > 0).then(|| self.disk.open(&path, OpenMode::Create).ok()).flatten();
+            let scratch =
+                kept.map_or_else(|| Scratch::new(self), |file| Ok(Scratch::resumable(self, path, file)))?;
+            return finish_copy(scratch, &header, (header.encoded_len(), expected), request, stream);
+        }
+        let mut proof = [0; 8];
+        stream.read_exact(&mut proof)?;
+        let resumed = self.reopen(source, request, proof).inspect_err(|_| self.drop_partial_copy());
+        let (scratch, header, position) = resumed?;
+        finish_copy(scratch, &header, (position, Some(header.size)), request, stream)
+    }
+
+    fn reopen(
+        &self,
+        source: SocketAddrV4,
+        request: CopyRequest,
+        proof: [u8; 8],
+    ) -> io::Result<(Scratch<'_>, CheckpointHeader, u64)> {
+        let other = || {
+            io::Error::other("the checkpoint of this source differs from the part that has arrived before")
+        };
+        let partial =
+            self.partial_copy().filter(|partial| partial.decree == request.decree).ok_or_else(other)?;
+        let path = self.partial_path(source);
+        if partial.source != source {
+            self.disk.rename(&self.partial_path(partial.source), &path)?;
+        }
+        let file = self.disk.open(&path, OpenMode::Write)?;
+        let (own, position) = continuation(&*file, partial.offset)?;
+        let (mut header, _) = read_header(&*file, position).map_err(io::Error::other)?;
+        header.raise_promised(request.promised);
+        own.ends_with(&proof)
+            .then(|| (Scratch::resumable(self, path, file), header, position))
+            .ok_or_else(other)
+    }
+}
