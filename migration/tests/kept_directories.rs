@@ -214,6 +214,22 @@ fn a_directory_with_a_non_voting_member_opens() {
     }
 }
 
+/// The primary continues with the change that was unfinished when it stopped [V7-56].
+#[test]
+fn a_directory_with_wanted_members_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("wish", base.path());
+    inspected(&dir);
+    let (mut cluster, ports) = start(dir, base.path(), &["101"]);
+    assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "6e2a22b0c7c7e6e8");
+    let member = format!("127.0.0.1:{}", ports[0].first());
+    let listed = Command::new(env!("CARGO_BIN_EXE_rsl")).args(["member", "list", "--json", &member]).output();
+    let listed: Value = serde_json::from_slice(&listed.unwrap().stdout).unwrap();
+    let votes = |list: &str| listed[list][1]["voting"].as_bool();
+    assert_eq!((votes("members"), votes("wanted")), (Some(false), Some(true)), "{listed}");
+}
+
 /// After a power failure, the newest records are only in the journal. The replica finds it without
 /// the `--journal` option.
 #[test]

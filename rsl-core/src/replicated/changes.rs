@@ -1,8 +1,9 @@
 //! Changes of the members. The calls only hand a wish to the node, and watch it.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 
 use super::handle::blocking;
 use super::settings::{member_set, members_of};
@@ -18,6 +19,8 @@ use crate::wire::admin::Edit;
 const LOOK: Duration = Duration::from_millis(50);
 /// How long a member to add may take to answer, and an election to end.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a member that catches up may be silent. It answers nobody while it loads its state.
+const LOADING: Duration = Duration::from_secs(600);
 
 impl<A: Replicable> Replicated<A> {
     /// Makes these the members, and waits until they are. Call it at any member. New replicas have started with
@@ -27,8 +30,8 @@ impl<A: Replicable> Replicated<A> {
     /// The set continues after a fail-over, and also if you drop the future. A later call replaces the list.
     ///
     /// # Errors
-    /// When a new member does not answer, another change has replaced this one, or the set has no leader. If the outcome is
-    /// [unknown](WriteError::Unknown), repeat the call.
+    /// When a new member does not answer at first, or later for ten minutes, when another change has replaced this one, or when the
+    /// set has no leader. If the outcome is [unknown](WriteError::Unknown), repeat the call.
     pub async fn set_members(&self, members: Vec<Member>) -> Result<(), ChangeError> {
         self.wish(Edit::Set(member_set(&members).nodes), members).await
     }
@@ -81,11 +84,21 @@ impl<A: Replicable> Replicated<A> {
 
     /// `given` have the client addresses that the list of members is to store.
     async fn wish(&self, edit: Edit, given: Vec<Member>) -> Result<(), ChangeError> {
+        self.wish_with(edit, given, LOADING).await
+    }
+
+    /// Gives up when a member that the wish waits for has not answered for `silence`. The set keeps the wish.
+    pub(super) async fn wish_with(
+        &self,
+        edit: Edit,
+        given: Vec<Member>,
+        silence: Duration,
+    ) -> Result<(), ChangeError> {
         let (replica, asked) = (self.0.replica.clone(), Instant::now());
         let is_forced = !replica.shared().config.check_changes;
         let submit = move || loop {
-            let (sender, ended) = oneshot::channel();
-            let (given, watch) = (given.clone(), Box::new(watcher(sender)));
+            let (sender, ended) = mpsc::channel(2);
+            let (given, watch) = (given.clone(), Box::new(watcher(sender, silence / 100)));
             let cookie = Box::new(move |members: &MemberSet| with_clients(members, &given).cookie);
             let wish = Wish {
                 edit: edit.clone(),
@@ -108,37 +121,63 @@ impl<A: Replicable> Replicated<A> {
             }
         };
         let refused = |why: &dyn std::fmt::Display| ChangeError::Member(why.to_string());
-        let ended = blocking(submit).await.map_err(|error| refused(&error))?.map_err(|why| refused(&why))?;
-        match ended.await {
-            Ok(WishState::Done) => Ok(()),
-            Ok(WishState::Refused(Obstacle::EarlierPrimary(_))) => {
-                Err(WriteError::NotLeader(self.leader()).into())
-            }
-            Ok(WishState::Refused(why)) => Err(refused(&why)),
-            Ok(WishState::Invalid(why)) => Err(refused(&why)),
-            Ok(WishState::Offered(_) | WishState::Recorded(_)) | Err(_) => {
-                Err(WriteError::Unknown(self.leader()).into())
+        let mut news =
+            blocking(submit).await.map_err(|error| refused(&error))?.map_err(|why| refused(&why))?;
+        let mut silent = BTreeMap::new();
+        loop {
+            let behind = match news.recv().await {
+                Some(WishState::Done) => return Ok(()),
+                Some(WishState::Refused(Obstacle::EarlierPrimary(_))) => {
+                    return Err(WriteError::NotLeader(self.leader()).into());
+                }
+                Some(WishState::Refused(why)) => return Err(refused(&why)),
+                Some(WishState::Invalid(why)) => return Err(refused(&why)),
+                Some(
+                    WishState::Offered(Obstacle::CatchUp(behind))
+                    | WishState::Recorded(Obstacle::CatchUp(behind)),
+                ) => behind,
+                Some(WishState::Offered(_) | WishState::Recorded(_)) | None => {
+                    return Err(WriteError::Unknown(self.leader()).into());
+                }
+            };
+            for node in
+                self.members().into_iter().map(|member| member.node).filter(|node| behind.contains(&node.id))
+            {
+                let (replica, id, port) = (self.0.replica.clone(), node.id, node.effective_learn_port());
+                if blocking(move || replica.gets_answer(&node)).await.unwrap_or(false) {
+                    silent.remove(&id);
+                } else if silent.entry(id).or_insert_with(Instant::now).elapsed() >= silence {
+                    return Err(refused(&format_args!(
+                        "member {id} does not answer at its learn port {port}: start it, or remove it"
+                    )));
+                }
             }
         }
     }
 }
 
-/// Sends the state in which a wish ends, or in which it has stood still for too long.
-fn watcher(sender: oneshot::Sender<WishState>) -> impl FnMut(&WishState) -> bool + Send {
-    let (mut sender, mut last) = (Some(sender), None::<(WishState, Instant)>);
+/// Sends the state in which a wish ends, or in which it has had no primary for too long. It names the members that catch up once in
+/// each `period`.
+fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&WishState) -> bool + Send {
+    let mut last = None::<(WishState, Instant)>;
     move |state| {
         last.take_if(|(known, _)| known != state);
         let lasted = last.get_or_insert_with(|| (state.clone(), Instant::now())).1.elapsed();
-        let is_over = match state {
-            WishState::Offered(Obstacle::NoPrimary) | WishState::Recorded(Obstacle::NoPrimary) => {
-                lasted >= 3 * PATIENCE
-            }
-            WishState::Offered(_) | WishState::Recorded(_) => false,
-            WishState::Done | WishState::Refused(_) | WishState::Invalid(_) => true,
+        let (is_sent, is_over) = match state {
+            WishState::Offered(obstacle) | WishState::Recorded(obstacle) => match obstacle {
+                Obstacle::NoPrimary => (lasted >= 3 * PATIENCE, lasted >= 3 * PATIENCE),
+                // The channel's last place is for the end.
+                Obstacle::CatchUp(_) => (lasted >= period && sender.capacity() > 1, false),
+                _ => (false, false),
+            },
+            WishState::Done | WishState::Refused(_) | WishState::Invalid(_) => (true, true),
         };
-        // The caller may have given up.
-        sender.take_if(|_| is_over).into_iter().for_each(|sender| drop(sender.send(state.clone())));
-        sender.as_ref().is_some_and(|sender| !sender.is_closed())
+        if is_sent {
+            last = None;
+            // The caller may have given up.
+            let _ = sender.try_send(state.clone());
+        }
+        !is_over && !sender.is_closed()
     }
 }
 

@@ -136,6 +136,14 @@ impl Replica {
         answers.into_iter().filter(|(_, answer)| answer.is_some()).map(|(member, _)| member).collect()
     }
 
+    /// Whether a member answers a question for its status.
+    pub(crate) fn gets_answer(&self, node: &Node) -> bool {
+        let shared = self.run();
+        let node = shared.resolved.lock().get(&node.id).unwrap_or(node).clone();
+        let question = Engine::question_for_newcomers(shared.progress.version());
+        ask_at(node.id, learn_addresses(&node), &question, &shared.tls).is_some()
+    }
+
     /// Sends each of these members its question, all at once.
     pub(super) fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
         let until = Instant::now() + PATIENCE;

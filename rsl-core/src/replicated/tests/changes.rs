@@ -59,6 +59,19 @@ async fn one_call_replaces_all_members_and_the_set_continues_without_its_caller(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_call_ends_when_its_member_stays_silent() {
+    let (directory, all) = (Place::new(), members(2));
+    let (first, second) = (start(&directory.0, 1, &all[..1]).await, joining(&directory, &all[1]).await);
+    write(std::slice::from_ref(&first), "a=1").await;
+    first.add_member(all[1].clone().non_voting()).await.unwrap();
+    second.shutdown().await;
+    let promotion = first.wish_with(Edit::Promote(all[1].id()), Vec::new(), Duration::from_secs(2));
+    let error = promotion.await.unwrap_err().to_string();
+    assert!(error.starts_with("member 2 does not answer at its learn port"), "{error}");
+    first.replica().unload();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_would_cost_the_majority_is_refused() {
     let (directory, all) = (Place::new(), members(3));
     let set = three_with_one_dead(&directory, &all).await;
