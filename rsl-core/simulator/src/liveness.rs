@@ -20,6 +20,7 @@ impl World<'_> {
         self.trace.note(self.now, &[21], || "everything is healed".to_owned());
         self.demand_progress();
         self.network.heal();
+        self.replace_bad_builds();
         for node in 0..self.nodes.len() {
             self.undo_restore(node);
             self.nodes[node].conditions = Conditions::default();
@@ -38,13 +39,24 @@ impl World<'_> {
             }
         }
         if self.has_sound_majority() {
-            self.begin_outage();
+            self.begin_outages();
         } else if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
             self.lose_minority();
         }
         self.after(Duration::from_millis(50), Event::Look);
         if self.plan.models.contains(&true) {
             self.after(self.plan.patience() / 2, Event::Care);
+        }
+    }
+
+    /// "The set waits until an operator starts a build that can load the checkpoint."
+    fn replace_bad_builds(&mut self) {
+        if !self.has_majority(|node| self.is_sound(node) && !self.nodes[node].has_refused) {
+            for node in 0..self.nodes.len() {
+                if self.nodes[node].has_refused {
+                    self.crash(node, Crash::Kill, Duration::ZERO);
+                }
+            }
         }
     }
 
@@ -182,8 +194,7 @@ impl World<'_> {
         }
         let members = primary.core().status().state_members;
         let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
-        // A new member knows nobody but the primary until it has copied a checkpoint: it cannot ask another one. Neither
-        // can one that was removed and is added again.
+        // "A member that is joining the set waits until a different member becomes primary."
         let is_outside = |process: &Process| {
             process.core().status().configuration == 0 || process.core().role() == Role::Inactive
         };

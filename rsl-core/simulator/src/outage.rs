@@ -11,18 +11,25 @@ use rsl_core_protocol::types::{Decree, Instant};
 
 /// Longer than any outage.
 const FOR_GOOD: Duration = Duration::from_secs(36_000);
-/// The majority has to serve so many times, two election delays apart, because a broken member may disturb it again.
-const ROUNDS: u32 = 3;
+/// A fault stays for so many election delays and answers at least, because a broken member may disturb the majority again and again.
+const DELAYS: u32 = 8;
+const ANSWERS: u32 = 5;
+/// So many faults may follow each other, so that a back-off can build up.
+const MOST_FAULTS: u64 = 4;
 /// The longest time until a member that is down runs, and that for a small copy with the restart or the load after it.
 const START: Duration = Duration::from_secs(1);
 const COPY: Duration = Duration::from_secs(2);
 
-/// One round of the outage.
+/// The time of one fault, or that after its repair. No pause in it may exceed the bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outage {
-    round: u32,
-    begins: Instant,
-    /// How far the set was when the round began.
+    /// The faults that are still to come.
+    faults: u64,
+    /// It lasts for so many more answers, and until this time.
+    answers: u32,
+    until: Instant,
+    /// When the present pause began, and how far the set was then.
+    since: Instant,
     before: Option<Mark>,
 }
 
@@ -34,15 +41,20 @@ struct Mark {
 }
 
 impl World<'_> {
-    /// Whether the members that are sound, and not outside, suffice. Legacy members, and one that reports wrongly, give no bound.
+    /// Whether the members that are sound, and not outside, suffice. Legacy members give no bound.
     pub(super) fn has_sound_majority(&self) -> bool {
         let counts =
             |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
-        !self.plan.models.contains(&true) && self.plan.liar.is_none() && self.has_majority(counts)
+        !self.plan.models.contains(&true) && self.has_majority(counts)
+    }
+
+    pub(super) fn begin_outages(&mut self) {
+        let faults = if self.plan.loses_minority { self.rng.below(MOST_FAULTS) } else { 0 };
+        self.begin_outage(faults);
     }
 
     /// Breaks as many members as the set can spare, if the plan says so.
-    pub(super) fn begin_outage(&mut self) {
+    fn begin_outage(&mut self, faults: u64) {
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
         // A broken primary is the hardest case.
@@ -62,7 +74,9 @@ impl World<'_> {
             self.counts.absent += 1;
             self.break_for_good(node);
         }
-        self.phase = Phase::Outage(Outage { round: 1, begins, before: None });
+        let delays = if self.outside.is_empty() { 0 } else { DELAYS };
+        let until = begins + self.plan.settings.election_delay * delays;
+        self.phase = Phase::Outage(Outage { faults, answers: ANSWERS, until, since: begins, before: None });
     }
 
     fn break_for_good(&mut self, node: usize) {
@@ -151,35 +165,48 @@ impl World<'_> {
 
     pub(super) fn watch_outage(&mut self, mut outage: Outage) -> Check {
         let now = self.mark();
-        // A change of the members that was under way can leave too few of them.
+        // "No majority runs": a change of the members that was under way can leave too few of them.
         if !self.has_sound_majority() {
-            self.end_outage();
+            self.repair_outside();
+            self.demand_progress();
             return Ok(());
-        } else if self.now < outage.begins {
+        } else if self.now < outage.since {
             return Ok(());
         }
         let before = *outage.before.get_or_insert(now);
         let bound = self.time_bound(now.copied - before.copied);
-        if now.acknowledged > before.acknowledged && now.chosen > before.chosen {
-            if outage.round == ROUNDS || self.outside.is_empty() {
-                if let Some(node) = self.waits_for_admission().filter(|_| !self.outside.is_empty()) {
-                    self.phase = Phase::Outage(outage);
-                    let text =
-                        || format!("a sound majority without {:?} does not admit node {node}", self.outside);
-                    let is_late = self.now > outage.begins + bound * 2;
-                    return if is_late { Err(self.stuck(&text(), bound * 2)) } else { Ok(()) };
-                }
-                self.end_outage();
-                return Ok(());
-            }
-            let begins = self.now + self.plan.settings.election_delay * 2;
-            outage = Outage { round: outage.round + 1, begins, before: None };
-        } else if self.now > outage.begins + bound {
+        let is_answered = now.acknowledged > before.acknowledged && now.chosen > before.chosen;
+        if is_answered {
+            outage = Outage {
+                answers: outage.answers.saturating_sub(1),
+                since: self.now,
+                before: Some(now),
+                ..outage
+            };
+        } else if self.now > outage.since + bound {
             return Err(
                 self.stuck(&format!("a sound majority without {:?} serves nothing", self.outside), bound)
             );
         }
         self.phase = Phase::Outage(outage);
+        if !is_answered || outage.answers > 0 || self.now < outage.until {
+            return Ok(());
+        }
+        if self.outside.is_empty() {
+            match outage.faults.checked_sub(1) {
+                Some(faults) => self.begin_outage(faults),
+                None => self.demand_progress(),
+            }
+        } else if let Some(node) = self.waits_for_admission() {
+            if self.now > outage.until + bound {
+                let text = format!("a sound majority without {:?} does not admit node {node}", self.outside);
+                return Err(self.stuck(&text, bound));
+            }
+        } else {
+            self.repair_outside();
+            let until = self.now + self.plan.settings.election_delay * self.rng.pick(&[0, 1, 4]);
+            self.phase = Phase::Outage(Outage { answers: 1, until, ..outage });
+        }
         Ok(())
     }
 
@@ -193,7 +220,7 @@ impl World<'_> {
     }
 
     /// Repairs the others. What has hung continues.
-    fn end_outage(&mut self) {
+    fn repair_outside(&mut self) {
         self.trace.note(self.now, &[32], || "the outage ends".to_owned());
         self.network.heal();
         self.absent.clear();
@@ -203,6 +230,5 @@ impl World<'_> {
             self.lift(node);
             self.after(START, Event::Start(node));
         }
-        self.demand_progress();
     }
 }

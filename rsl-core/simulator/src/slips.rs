@@ -194,7 +194,7 @@ impl World<'_> {
         }
     }
 
-    /// RECOVERY says to restart a replica that cannot replace its files because its set stands still.
+    /// "The set waits until an operator restarts that replica", whose files are deleted.
     pub(super) fn restart_without_files(&mut self) {
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
         for node in 0..self.nodes.len() {
