@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use rsl_core::node::is_same_place;
-use rsl_core::types::{Decree, MemberId, Node};
+use rsl_core::types::{Decree, MemberId, MemberSet, Node};
 use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use super::backup::give_checkpoint;
 use super::contact::{Contact, RUNS_LEGACY};
 use super::relocate::check_move;
 use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
-use super::wish::fulfil;
+use super::wish::{fulfil, refusal};
 use super::{Common, Done, line, member_id};
 use crate::ask::host;
 use crate::host::Member;
@@ -46,7 +46,7 @@ enum Command {
     Set {
         #[command(flatten)]
         common: Common,
-        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that stays as it is.
+        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already.
         #[arg(value_name = "LIST", value_delimiter = ',', required = true)]
         members: Vec<String>,
         #[command(flatten)]
@@ -118,18 +118,16 @@ impl MemberArgs {
         match self.command {
             Command::List(common) => common.run("member list", |set| Ok(list(set))),
             Command::Set { common, members, force: Force { force } } => common.run("member set", |set| {
-                set.primary()?;
+                let wanted = set.primary()?.wanted().and_then(|state| state.wanted).unwrap_or_default();
+                let entries = members.iter().filter(|entry| !entry.trim().is_empty());
                 let nodes =
-                    members.iter().map(|entry| listed(set, entry, force)).collect::<Result<Vec<_>, _>>()?;
+                    entries.map(|entry| listed(set, entry, &wanted, force)).collect::<Result<Vec<_>, _>>()?;
                 warn_about(&nodes);
                 change(set, Edit::Set(nodes), force)?;
-                let ids: Vec<String> = set.members.nodes.iter().map(|node| node.id.to_string()).collect();
+                let names = names(&set.members);
                 Ok(changed(
                     set,
-                    format_args!(
-                        "the members are {}; the replicas of former ones can be ended",
-                        ids.join(", ")
-                    ),
+                    format_args!("the members are {names}; the replicas of former ones can be ended"),
                 ))
             }),
             Command::Add { common, node, non_voting, voting, force: Force { force } } => {
@@ -150,9 +148,9 @@ impl MemberArgs {
             }
             Command::Promote(Change { common, id, force: Force { force } }) => {
                 common.run("member promote", |set| {
-                    set.primary()?;
+                    let is_open = set.primary()?.wanted().is_some_and(|state| state.wanted.is_some());
                     let id = set.meant(id);
-                    if !set.node(id)?.is_voting() {
+                    if !set.node(id)?.is_voting() || is_open {
                         change(set, Edit::Promote(id), force)?;
                     }
                     Ok(changed(set, format_args!("member {id} votes")))
@@ -194,10 +192,11 @@ impl MemberArgs {
     }
 }
 
-/// An entry of the list of `rsl member set`.
-fn listed(set: &mut Set, entry: &str, force: bool) -> Result<Node, String> {
+/// An entry of the list of `rsl member set`. An id alone stands for a voter if that member votes, or is `wanted` to.
+fn listed(set: &mut Set, entry: &str, wanted: &MemberSet, force: bool) -> Result<Node, String> {
     if !entry.contains('@') {
-        return set.node(set.meant(member_id(entry)?)).cloned();
+        let node = set.node(set.meant(member_id(entry)?))?;
+        return Ok(node.voting(node.is_voting() || wanted.get(node.id).is_some_and(Node::is_voting)));
     }
     let mut node = new_member(entry).map_err(|why| format!("{:?}: {why}", entry.trim()))?;
     node.id = set.meant(node.id);
@@ -219,10 +218,7 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
             fulfil(set, &edit)?;
             await_primary(set)
         }
-        Edit::Set(_) if !takes_wishes => Err(format!(
-            "{}: make another member the primary with `rsl transfer`",
-            Obstacle::EarlierPrimary(primary.id())
-        )),
+        Edit::Set(_) if !takes_wishes => Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id()))),
         // A forced change, and one at an earlier release, is made as it is.
         Edit::Add(node) if force && takes_wishes && !set.members.contains(node.id) => {
             add_at_once(set, node, force)
@@ -317,6 +313,11 @@ fn changed(set: &Set, text: impl std::fmt::Display) -> Done {
     Done(line(text), json!({ "configuration": set.configuration, "members": members }))
 }
 
+fn names(members: &MemberSet) -> String {
+    let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
+    members.nodes.iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
 fn entry(node: &Node) -> Value {
     json!({
         "id": node.id.to_string(),
@@ -363,13 +364,13 @@ fn list(set: &mut Set) -> Done {
     let primary = primary.map(|said| said.member).or(legacy.map(|(id, _)| id)).map(|id| id.to_string());
     let mut fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
     let mut text = format!("{table}\nconfiguration {}", set.configuration);
-    let mut current =
-        all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
-    let state =
-        current.clone().find(|contact| contact.leads()).or_else(|| current.next()).and_then(Contact::wanted);
+    let mut current: Vec<&Contact> =
+        all.values().flatten().filter(|contact| contact.said.configuration == set.configuration).collect();
+    current.sort_by_key(|contact| !contact.leads());
+    // A primary of an earlier release knows no wish.
+    let state = current.into_iter().find_map(Contact::wanted);
     if let Some((wanted, obstacle)) = state.and_then(|state| state.wanted.zip(state.obstacle)) {
-        let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
-        let names = wanted.nodes.iter().map(name).collect::<Vec<_>>().join(", ");
+        let names = names(&wanted);
         text = format!("{text}\n{}", line(format_args!("wanted members: {names}; waiting: {obstacle}")));
         (fields["wanted"], fields["waiting"]) =
             (wanted.nodes.iter().map(entry).collect(), obstacle.to_string().into());

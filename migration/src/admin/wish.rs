@@ -76,14 +76,14 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     })
 }
 
-fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
+pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     match (obstacle, edit) {
         (Obstacle::NoMajority(_), _) => format!("{obstacle} (--force makes the change all the same)"),
         (Obstacle::EarlierRelease(_), Edit::Add(_)) => {
             format!("{obstacle} (--voting adds it with its vote at once)")
         }
         (Obstacle::EarlierPrimary(_), _) => {
-            format!("{obstacle}: make another member the primary with `rsl transfer`")
+            format!("{obstacle}: upgrade it, or make an upgraded member the primary with `rsl transfer`")
         }
         _ => obstacle.to_string(),
     }

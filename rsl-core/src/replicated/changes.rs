@@ -148,7 +148,7 @@ impl<A: Replicable> Replicated<A> {
                     silent.remove(&id);
                 } else if silent.entry(id).or_insert_with(Instant::now).elapsed() >= silence {
                     return Err(refused(&format_args!(
-                        "member {id} does not answer at its learn port {port}: start it, or remove it"
+                        "member {id} does not answer at its learn port {port}: start it, or state other members"
                     )));
                 }
             }

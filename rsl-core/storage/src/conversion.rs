@@ -283,7 +283,7 @@ impl<'a> Conversion<'a> {
                     continue;
                 }
                 votes += 1;
-                let set = MemberSet { nodes: nodes.clone(), cookie: old.cookie.clone() };
+                let set = old.succeeded_by(nodes.clone());
                 if let Err(error) = set.verify(vote.version()) {
                     plan.problems.push(format!("decree {decree}: {error}"));
                 }
@@ -316,13 +316,11 @@ impl<'a> Conversion<'a> {
         };
         let header = reader.header();
         let known = header.configuration.as_ref().map(|configuration| &configuration.members);
-        let cookie = known.map(|members| members.cookie.clone()).unwrap_or_default();
-        let nodes = match (&self.members, known) {
-            (Some(list), _) => list.clone(),
-            (None, Some(known)) => known.nodes.clone(),
-            (None, None) => Vec::new(),
+        let old = known.map(|known| MemberSet::clone(known)).unwrap_or_default();
+        let members = match &self.members {
+            Some(list) if *list != old.nodes => old.succeeded_by(list.clone()),
+            _ => old,
         };
-        let members = MemberSet { nodes, cookie };
         let to = self.checkpoint_version;
         // Version 4 is the layout of 5 and 6, too.
         let to =

@@ -33,6 +33,12 @@ impl MemberSet {
         Some(MemberSet { nodes: self.nodes.clone(), cookie })
     }
 
+    /// The members that an operator gives to a tool. They keep the application's cookie, and end what the old set has wanted.
+    #[must_use]
+    pub fn succeeded_by(&self, nodes: Vec<Node>) -> MemberSet {
+        MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
+    }
+
     /// The wanted members, if these are the configuration `number`. A wish is void when a tool has put the cookie elsewhere.
     #[must_use]
     pub fn wish(&self, number: u32) -> Option<MemberSet> {
@@ -208,6 +214,7 @@ mod tests {
             [const { None }; 4]
         );
         assert_eq!(moved.without_wish(), Some(set(&[7], "own")));
+        assert_eq!(recorded.succeeded_by(present.nodes.clone()), present);
         let full = MemberSet { cookie: vec![0; MAX_MEMBER_SET_COOKIE - 50].into(), ..present };
         assert_eq!(full.with_wish(5, &full.nodes), None);
     }

@@ -72,6 +72,21 @@ async fn a_call_ends_when_its_member_stays_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_removes_itself() {
+    let (directory, all) = (Place::new(), members(3));
+    let mut set = Vec::new();
+    for id in 1..=3 {
+        set.push(start(&directory.0, id, &all).await);
+    }
+    write(&set, "a=1").await;
+    let leaving = set.remove(leader(&set).await);
+    leaving.remove_member(leaving.0.replica.node().id).await.unwrap();
+    write(&set, "b=2").await;
+    assert_eq!(leaving.members().len(), 2);
+    set.iter().chain([&leaving]).for_each(|member| member.replica().unload());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_would_cost_the_majority_is_refused() {
     let (directory, all) = (Place::new(), members(3));
     let set = three_with_one_dead(&directory, &all).await;

@@ -70,9 +70,8 @@ pub(super) fn open_backup(
 /// The members of a set that is restored from a backup with this header.
 #[must_use]
 pub fn restored_members(backup: &CheckpointHeader, nodes: Vec<Node>) -> MemberSet {
-    // It belongs to the application, like the state.
-    let cookie = backup.configuration.as_ref().map(|old| old.members.cookie.clone()).unwrap_or_default();
-    MemberSet { nodes, cookie }
+    let old = backup.configuration.as_ref().map(|old| MemberSet::clone(&old.members));
+    old.unwrap_or_default().succeeded_by(nodes)
 }
 
 /// [`restore_with_token`] without a token.

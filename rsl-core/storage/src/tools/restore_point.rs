@@ -152,8 +152,10 @@ impl RestorePoint {
     /// These members, with the cookie that the application had at the cut.
     #[must_use]
     pub fn members(&self, nodes: Vec<Node>) -> MemberSet {
-        let members = restored_members(&self.header, nodes);
-        MemberSet { cookie: self.cut.cookie.clone().unwrap_or(members.cookie), ..members }
+        match self.cut.cookie.clone() {
+            Some(cookie) => MemberSet { cookie, ..MemberSet::default() }.succeeded_by(nodes),
+            None => restored_members(&self.header, nodes),
+        }
     }
 
     /// Makes the data directory `own`, and returns the identity of the new set. After a power failure the directory is complete, or has

@@ -277,6 +277,9 @@ impl<C: Consensus> ReplicaNode<C> {
             return WishState::Invalid(why.to_string());
         } else if !status.version.has_configuration() {
             return WishState::Invalid("protocol versions 1 and 2 cannot change members".to_owned());
+        } else if status.role == Role::Inactive && status.configuration > status.state_configuration {
+            // The change that has removed this member may be the one that was wanted. It is not executed yet.
+            return WishState::Offered(Obstacle::NoPrimary);
         } else if status.role == Role::Inactive {
             return WishState::Invalid(format!("replica {own} is not a member"));
         } else if offer.is_some() {
@@ -345,6 +348,7 @@ impl<C: Consensus> ReplicaNode<C> {
             follows: &|member| member == own || has_acknowledged(member) || (is_forced && votes(member)),
             is_ready: &|member| self.is_ready(now, status, member),
             is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
+            takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
         };
         let (step, since) = (next_step(present, wanted, &facts), due_since.unwrap_or(now));
         let lives = |member| {

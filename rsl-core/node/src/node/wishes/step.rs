@@ -15,6 +15,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// It is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
+    /// As primary it would continue with the wish.
+    pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -88,8 +90,10 @@ pub(super) fn next_step(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'
             node.is_voting() && !works(wanted, node.id)
         })));
     }
-    let can_lead =
-        |member: &MemberId| votes(present, *member) && works(wanted, *member) && (facts.is_ready)(*member);
+    let can_lead = |member: &MemberId| {
+        let is_able = works(wanted, *member) && (facts.is_ready)(*member) && (facts.takes_wishes)(*member);
+        votes(present, *member) && is_able
+    };
     match wanted.voters().map(|node| node.id).find(can_lead) {
         Some(successor) if facts.may_hand_over && !votes(wanted, facts.primary) => Step::HandOver(successor),
         _ => Step::Change(next.nodes),
@@ -99,6 +103,8 @@ pub(super) fn next_step(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'
 #[cfg(all(test, not(rsl_loom)))]
 mod tests {
     use super::*;
+    use crate::node::wishes::wish::check_edit;
+    use crate::wire::admin::Edit;
 
     /// "1 2 4n": the members 1 and 2, and 4 without a vote.
     fn set(text: &str) -> MemberSet {
@@ -123,6 +129,7 @@ mod tests {
             follows: &|member| !ids(down).contains(&member),
             is_ready: &|member| !ids(behind).contains(&member),
             is_early: &|member| ids(early).contains(&member),
+            takes_wishes: &|member| !ids(early).contains(&member),
         };
         next_step(&set(present), &set(wanted), &facts)
     }
@@ -143,7 +150,21 @@ mod tests {
     #[test]
     fn a_primary_that_leaves_hands_over_to_a_voter_that_stays() {
         assert_eq!(step("1 2 3", "2 3", ["", "2", ""]), Step::HandOver(ids("3")[0]));
+        assert_eq!(step("1 2 3", "2 3", ["", "", "2"]), Step::HandOver(ids("3")[0]));
+        assert_eq!(step("1 2 3", "2 3", ["", "", "2 3"]), change("2 3"));
         assert_eq!(step("1 2 3 4n 5n 6n", "4 5 6", ["3", "", ""]), change("4 5 6"));
+    }
+
+    #[test]
+    fn an_edit_does_no_more_than_it_says() {
+        let check =
+            |wanted, edit| check_edit(&set("1 2 3 4n"), &set(wanted), &edit).err().unwrap_or_default();
+        let [three, four] = [ids("3")[0], ids("4")[0]];
+        assert!(check("1 4", Edit::Remove(four)).contains("would still take the vote of 2, 3"));
+        assert!(check("1 4", Edit::Demote(four)).contains("would still take the vote of 2, 3"));
+        assert!(check("1 2 4", Edit::Promote(three)).contains("removes member 3"));
+        assert!(check("1 2 3 4n", Edit::Set(set("1 1 2 3").nodes)).contains("names member 1 twice"));
+        assert_eq!([check("1 2 3 4", Edit::Remove(four)), check("1 2 4", Edit::Remove(three))], ["", ""]);
     }
 
     #[test]

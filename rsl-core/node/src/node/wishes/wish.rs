@@ -1,12 +1,13 @@
 //! An operator's wish at the member that has got it. That member offers it to each primary until the configuration has it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
 
 use super::step::{is_at, is_same};
 use crate::changes::edited;
-use crate::types::{MemberId, MemberSet};
+use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 use crate::wire::admin::Edit;
 
@@ -71,6 +72,32 @@ pub(super) fn applied(members: &MemberSet, edit: &Edit) -> Option<MemberSet> {
 
 /// Refuses a new edit that names the wrong member. One that continues an unfinished change is fine.
 pub(super) fn check_edit(present: &MemberSet, wanted: &MemberSet, edit: &Edit) -> Result<(), String> {
+    const RESTATE: &str = "state all wanted members instead, as with `rsl member set`";
+    let votes = |members: &MemberSet, id| members.get(id).is_some_and(Node::is_voting);
+    match edit {
+        Edit::Set(nodes) => {
+            let mut seen = BTreeSet::new();
+            if let Some(node) = nodes.iter().find(|node| !seen.insert(node.id)) {
+                return Err(format!("the list names member {} twice", node.id));
+            }
+        }
+        // The change would continue without the member that is to replace the others.
+        Edit::Remove(id) | Edit::Demote(id) if votes(wanted, *id) && !votes(present, *id) => {
+            let leaving = present.voters().filter(|node| !votes(wanted, node.id));
+            let leaving = leaving.map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ");
+            if !leaving.is_empty() {
+                return Err(format!(
+                    "without member {id}, the unfinished change would still take the vote of {leaving}: {RESTATE}"
+                ));
+            }
+        }
+        Edit::Promote(id) | Edit::Demote(id) | Edit::Move(Node { id, .. })
+            if present.contains(*id) && !wanted.contains(*id) =>
+        {
+            return Err(format!("the unfinished change removes member {id}: {RESTATE}"));
+        }
+        _ => {}
+    }
     let continues = match edit {
         Edit::Add(node) => present
             .get(node.id)
