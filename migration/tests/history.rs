@@ -258,6 +258,25 @@ fn a_cleaned_machine_serves_under_another_id() {
     assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
 }
 
+/// The script has also put in a checkpoint of another member. The run before was too short for `progress.dat` [V7-55].
+#[test]
+fn a_cleaned_machine_may_be_seeded() {
+    let mut set = Three::serving();
+    set.back_up("backup");
+    (0..3).for_each(|place| set.cluster.kill(place));
+    let files = |place: usize| fs::read_dir(set.directory(place)).unwrap().map(|entry| entry.unwrap().path());
+    let has_end = |file: &Path, end: &str| file.extension().is_some_and(|own| own == end);
+    let is_own = |file: &PathBuf| has_end(file, "codex") && !file.with_extension("copied").exists();
+    let (saver, seed) = (0..3).find_map(|place| Some((place, files(place).find(is_own)?))).unwrap();
+    let (place, name) = ((saver + 1) % 3, seed.file_name().unwrap());
+    for file in files(place).filter(|file| file.is_file() && !file.ends_with("identity.dat")) {
+        fs::remove_file(file).unwrap();
+    }
+    fs::copy(&seed, set.directory(place).join(name)).unwrap();
+    set.cluster.restart(place, PATIENCE).unwrap();
+    assert!(read_record(&OsDisk, &set.directory(place)).unwrap().unwrap().past.is_cleaned);
+}
+
 /// A member is seeded with a copy of a peer's directory, as legacy operators do.
 #[test]
 fn a_copy_of_a_peers_directory_learns_and_then_votes() {

@@ -13,7 +13,7 @@ use rsl_core_protocol::types::{Configuration, Decree, DirectoryId, MemberId, Mem
 use rsl_core_protocol::wire::ListHash;
 use rsl_core_storage::{
     CheckpointReader, Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, Listing,
-    LockError, LogWriter, give_up_damaged_journal, read_identity, read_lineage, read_record,
+    LockError, LogWriter, give_up_damaged_journal, read_lineage, read_record,
 };
 
 /// A restart in place never begins a new directory where the last one was [HARD-399].
@@ -153,7 +153,7 @@ pub(super) fn open_identity(
     };
     let current =
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-    let (is_cleaned, newest) = examine_history(directory, node.id).map_err(failed)?;
+    let (is_cleaned, newest) = examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
     // Nothing is left of the other member, and this one has never been there.
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
     is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
@@ -222,7 +222,11 @@ pub(super) fn open_identity(
 
 /// Whether a script has deleted the logs and checkpoints, and perhaps put a checkpoint of another member there. Also returns the header
 /// of the newest checkpoint [V7-55].
-fn examine_history(directory: &Directory, own: MemberId) -> io::Result<(bool, Option<CheckpointHeader>)> {
+fn examine_history(
+    directory: &Directory,
+    known: Option<&DirectoryRecord>,
+    own: MemberId,
+) -> io::Result<(bool, Option<CheckpointHeader>)> {
     let disk = &**directory.disk();
     let files = Listing::read(disk, directory.path())?;
     let header = |decree: &Decree| {
@@ -233,9 +237,10 @@ fn examine_history(directory: &Directory, own: MemberId) -> io::Result<(bool, Op
                 .clone(),
         )
     };
-    let owner = read_identity(disk, directory.path()).ok().flatten().map_or(own, |identity| identity.member);
+    let owner = known.map_or(own, |known| known.identity.member);
     // A restored directory has the checkpoint of another member too, but has never run.
-    let has_run = directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
+    let has_run = known.is_some_and(|known| known.past.voted_in > 0)
+        || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
         has_run
             && !files.history().any(|name| name == copy_mark(*decree))
