@@ -11,7 +11,7 @@ use super::network::End;
 use super::plan::{address, member, member_set, node_at, node_of};
 use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
-use super::world::{Check, Event, World};
+use super::world::{Check, Event, Phase, World};
 use rsl_core_node::{Cookie, NodeEvent};
 use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
 use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet};
@@ -284,8 +284,14 @@ impl World<'_> {
             .process
             .as_ref()
             .is_some_and(|run| run.must_relearn() && !run.files.directory().is_vouched());
+        if known.standing == Standing::New && waits {
+            self.give_word(node);
+        }
+    }
+
+    fn give_word(&mut self, node: usize) {
         // On a failing disk the operator tries again later.
-        if known.standing == Standing::New && waits && vouch(&known.disk, Path::new(DIRECTORY)).is_ok() {
+        if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {
             self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
             self.end(node).into_iter().for_each(|end| self.wake(end, self.now));
         }
@@ -310,6 +316,17 @@ impl World<'_> {
             let unknown: Vec<usize> =
                 (0..self.nodes.len()).filter(|node| !self.is_introduced(*node)).collect();
             unknown.into_iter().for_each(|node| self.vouch(node));
+        }
+        // "In a set of three, both other members must run and have the identity. Otherwise an operator ends the wait."
+        let Phase::Progress { until, .. } = self.phase else { return };
+        if self.identity_is_lost && self.now + self.plan.patience() / 2 > until {
+            for node in 0..self.nodes.len() {
+                let waits =
+                    self.nodes[node].process.as_ref().is_some_and(|run| !run.files.directory().is_vouched());
+                if waits && self.is_intact(node) && !self.knows_identity(node) {
+                    self.give_word(node);
+                }
+            }
         }
     }
 }

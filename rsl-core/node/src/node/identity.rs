@@ -105,8 +105,10 @@ impl IdentityState {
     /// Whether nothing ties the directory to a set: it is empty, or has lost its identity [V7-45].
     pub(super) fn is_adrift(&self, core: &impl Consensus) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
+        // What it has learned from a member without an identity does not show which set is its own.
+        let is_new = || self.record.past.voted_in == 0 || is_empty();
         self.machine.settled().is_none()
-            && (self.record.past.has_lost_identity || core.must_relearn() && is_empty())
+            && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
     /// An operator's word stands in for the majority that has to name the identity.

@@ -1,5 +1,7 @@
 //! The procedures of a primary: propose a vote, act on its majority, and send heartbeats.
 
+use std::time::Duration;
+
 use super::context::{Role, is_due};
 use super::core::Engine;
 use super::effect::{AbortReason, Apply, Destination, Effect, StopReason};
@@ -222,7 +224,9 @@ impl Engine {
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
-        (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval)
+        // A vote would void the Prepare of a successor, which needs the time of a disk write.
+        let grace = if self.handover.holds_requests() { self.cx.election_delay / 4 } else { Duration::ZERO };
+        (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
     /// Whether somebody may wait for a vote at the fence.

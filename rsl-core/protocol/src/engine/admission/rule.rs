@@ -149,7 +149,9 @@ impl Loss {
             }
             Founding::Over | Founding::ListsDiffer => false,
         };
-        is_at_start && !self.has_history(cx) && !self.answers.values().any(had_one)
+        // A sole voter that has been in use before may have served in this configuration too, and nobody else would know.
+        let may_have_served = cx.decides_alone() && self.proved.configuration > 0;
+        is_at_start && !may_have_served && !self.has_history(cx) && !self.answers.values().any(had_one)
     }
 
     /// A majority of the founders has answered, of the voting ones and of all, and none of them knows of an election with one of

@@ -326,6 +326,15 @@ fn a_sole_member_waits_for_what_it_has_held() {
     assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
 }
 
+/// An old directory has learned of the change that left it alone. What it has served after that is nowhere else [HARD-395].
+#[test]
+fn an_old_directory_that_becomes_the_sole_voter_waits() {
+    let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
+    member.engine.admission.note_proved(Progress { configuration: 1, ..Progress::default() });
+    member.wait(LONG);
+    assert_eq!(member.engine.waits_for(), Some(Wait::SoundMembers { lost: Vec::new() }));
+}
+
 /// A checkpoint without logs begins a set, unless the directory is known to have had logs after it [HARD-395] [HARD-398].
 #[test]
 fn a_used_directory_does_not_begin_again() {
