@@ -144,7 +144,13 @@ impl Driver<'_> {
             let has_stopped = known.member().is_some_and(|member| member.machine.state.differs());
             // So is a ballot with which it has won alone, above those of the log that it has to learn.
             let has_outbid = is_overdue && known.worked_at.is_some();
+            // "Neither counts the other until you correct the list", which a checkpoint has made permanent here.
+            let keeps_list = self.account.relisted.contains(&host)
+                && known.configuration.as_ref().is_some_and(|own| {
+                    own.number == self.account.number && own.members != self.account.members
+                });
             if self.histories.fork(known.position(), self.hosts[primary].position()).is_some()
+                || (is_overdue && keeps_list)
                 || (has_stopped || has_outbid) && self.could_go_unnoticed(host)
             {
                 self.note(host, || "has forked, and is wiped".to_owned());
