@@ -124,7 +124,7 @@ impl World<'_> {
                     && nodes_of(&status.state_members).contains(&node)
             })
         };
-        let is_called = || self.is_healed() && self.nodes.iter().any(calls);
+        let is_called = || self.is_healed() && !self.outside.contains(&node) && self.nodes.iter().any(calls);
         node < self.plan.initial
             && !self.plan.bootstrap
             && (!self.nodes[node].would_found_alone || is_called())

@@ -318,8 +318,8 @@ impl World<'_> {
             unknown.into_iter().for_each(|node| self.vouch(node));
         }
         // "In a set of three, both other members must run and have the identity. Otherwise an operator ends the wait."
-        let Phase::Progress { until, .. } = self.phase else { return };
-        if self.identity_is_lost && self.now + self.plan.patience() / 2 > until {
+        let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
+        if (self.identity_is_lost || !self.absent.is_empty()) && self.now + self.plan.patience() / 2 > until {
             for node in 0..self.nodes.len() {
                 let waits =
                     self.nodes[node].process.as_ref().is_some_and(|run| !run.files.directory().is_vouched());

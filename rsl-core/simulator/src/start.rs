@@ -199,7 +199,7 @@ impl Start<'_> {
         let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
         machine.refuses_saves.set(self.refuses_saves);
         machine.refused_loads.set(self.refused_loads);
-        let before = (self.refused_loads > 0 && !self.has_suffered).then(|| self.history_files());
+        let before = (self.refused_loads > 0 && !self.has_suffered).then(|| self.needed_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
             start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
@@ -274,6 +274,22 @@ impl Start<'_> {
         let files =
             state.names.iter().filter(|(path, _)| is_history(path) && !path.ends_with(LEGACY_GUARD_FILE));
         files.map(|(path, file)| (path.clone(), *file)).collect()
+    }
+
+    /// On a disk that is short of room, any start may delete what lies before the last two checkpoints.
+    fn needed_files(&self) -> Vec<(PathBuf, usize)> {
+        let decree = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
+        let mut files = self.history_files();
+        let checkpoints = files.iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "codex"));
+        let mut checkpoints: Vec<u64> = checkpoints.filter_map(|(path, _)| decree(path)).collect();
+        checkpoints.sort_unstable();
+        if rsl_core_storage::Disk::free_space(self.disk, Path::new(DIRECTORY))
+            .is_ok_and(|free| free < u64::MAX)
+        {
+            let first = checkpoints.iter().rev().nth(1).copied();
+            files.retain(|(path, _)| decree(path) >= first);
+        }
+        files
     }
 
     /// A start in which the application has refused a sound checkpoint leaves the history for the next one [HARD-374].
