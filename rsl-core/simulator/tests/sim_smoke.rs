@@ -103,3 +103,14 @@ fn a_seed_decides_everything() {
     assert_eq!(simulate(7, Profile::Ci, None).trace, first.trace, "printing changes nothing");
     assert_ne!(run(8).0.trace, first.trace);
 }
+
+/// Each of these seeds meets a rare course of events: a skip while the application is asked about each message, a handover that
+/// meets an idle vote, an old directory that ends up as the sole voter, and a wiped member beside another set.
+#[test]
+fn rare_courses_end_well() {
+    let swarm = [830_667, 811_660].map(|seed| (seed, Profile::Swarm));
+    for (seed, profile) in swarm.into_iter().chain([810_417, 811_394].map(|seed| (seed, Profile::Belonging)))
+    {
+        assert_eq!(simulate(seed, profile, None).violation, None, "seed {seed} of {profile:?}");
+    }
+}

@@ -389,7 +389,8 @@ impl<C: Consensus> ReplicaNode<C> {
 
         self.core.handle(now, mem::take(&mut self.events), &mut self.output);
         self.events = mem::take(&mut self.output.emptied);
-        if self.settings.accept_all_messages {
+        // An application that waits for a skip has no state to decide with, and its thread is busy with the search for one.
+        if self.settings.accept_all_messages || self.service.counts_without_state() {
             self.accept_messages(now);
         }
         self.publish(now, actions);

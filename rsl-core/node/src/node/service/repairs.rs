@@ -55,6 +55,10 @@ impl Service {
         self.repairing.leads
     }
 
+    pub(in crate::node) const fn counts_without_state(&self) -> bool {
+        self.repairing.counts
+    }
+
     /// The small files of the directory may have been deleted.
     pub(in crate::node) fn forget_written_repairs(&mut self) {
         self.repairing.written = Repairs::default();
