@@ -62,8 +62,8 @@ fn newest_log(dir: &Path) -> PathBuf {
     dir.join(FileName::Log(*logs.last().unwrap()).to_string())
 }
 
-fn ends_with_zeroes(log: &Path) -> bool {
-    fs::read(log).unwrap().last_chunk::<4096>().is_some_and(|end| end.iter().all(|&byte| byte == 0))
+fn ends_with_zeroes(log: &Path, count: usize) -> bool {
+    fs::read(log).unwrap().iter().rev().take_while(|&&byte| byte == 0).count() >= count
 }
 
 /// DEC-20 [STOR-10] [HARD-61]
@@ -75,8 +75,14 @@ fn a_killed_replica_with_a_zeroed_log_goes_back_to_the_old_library() {
     let rsl = Path::new(RSL);
     let mut cluster = Cluster::start(&Template::rsl_replica(rsl), all, READY).unwrap();
     replicate(&mut cluster, 300);
+    // A log in which records have piled up is written without zeroes for a while. One request at a time brings them back.
+    until_ok(|| {
+        replicate(&mut cluster, 1);
+        let bare: Vec<_> = dirs.iter().filter(|dir| !ends_with_zeroes(&newest_log(dir), 32 * 1024)).collect();
+        if bare.is_empty() { Ok(()) } else { Err(format!("no zeroes in {bare:?}")) }
+    });
     kill_all(&mut cluster);
-    assert!(dirs.iter().all(|dir| ends_with_zeroes(&newest_log(dir))));
+    assert!(dirs.iter().all(|dir| ends_with_zeroes(&newest_log(dir), 4096)));
     (0..3).for_each(|place| cluster.restart(place, READY).unwrap());
     let before = replicate(&mut cluster, 200);
     kill_all(&mut cluster);
@@ -85,7 +91,7 @@ fn a_killed_replica_with_a_zeroed_log_goes_back_to_the_old_library() {
     for dir in &dirs[..2] {
         let converted = Command::new(RSL).arg("convert").arg(dir).arg("--truncate").output().unwrap();
         assert!(converted.status.success(), "{converted:?}");
-        assert!(!ends_with_zeroes(&newest_log(dir)));
+        assert!(!ends_with_zeroes(&newest_log(dir), 4096));
     }
     for place in 0..3 {
         cluster.set_template(place, &Template::rsl_legacy_model(rsl));

@@ -150,7 +150,10 @@ impl Engine {
             {
                 self.initialize();
             }
-            self.leadership.keep_rival(&self.cx, from, &prepare);
+            // Legacy forgets such a Prepare, and so does a set that still runs legacy's elections [V7-57].
+            if newest.is_linked || self.cx.settings.fast_failover {
+                self.leadership.keep_rival(&self.cx, from, &prepare);
+            }
             return self.admission.keep_prepare(from, prepare);
         }
         let question =
