@@ -108,7 +108,7 @@ fn a_seed_decides_everything() {
 /// meets an idle vote, an old directory that ends up as the sole voter, and a wiped member beside another set.
 #[test]
 fn rare_courses_end_well() {
-    let swarm = [830_667, 811_660].map(|seed| (seed, Profile::Swarm));
+    let swarm = [830_667, 811_660, 830_496].map(|seed| (seed, Profile::Swarm));
     for (seed, profile) in swarm.into_iter().chain([810_417, 811_394].map(|seed| (seed, Profile::Belonging)))
     {
         assert_eq!(simulate(seed, profile, None).violation, None, "seed {seed} of {profile:?}");

@@ -78,7 +78,7 @@ pub(super) struct Account {
     pub(super) misled: BTreeSet<usize>,
     /// A fault that nobody can detect has let somebody serve.
     pub(super) is_beyond: bool,
-    /// Empty members have founded another set, and could not know better.
+    /// Empty members, or an only voter without its identity, have founded another set, and could not know better.
     pub(super) is_refounded: bool,
     /// A member has met a fork that was too short to be sure to notice it.
     pub(super) has_short_fork: bool,
@@ -163,6 +163,12 @@ impl Driver<'_> {
         self.counts.lost += 1;
         self.all_witnesses().for_each(|witnesses| witnesses.known.retain(|witness, _| *witness != host));
         let known = &mut self.hosts[host];
+        // The only voter has nobody to learn the identity from, so it draws another one. Its older copies are then another set.
+        let is_alone = known
+            .configuration
+            .as_ref()
+            .is_some_and(|own| own.members.has_majority(|id| id == known.node.id));
+        self.account.is_refounded |= is_alone && matches!(loss, Loss::Identity);
         (known.awaits, known.worked_at) = (None, None);
         if !matches!(loss, Loss::Identity) {
             (known.state, known.executed, known.accepted) = (State::default(), Decree::ZERO, Decree::ZERO);

@@ -198,11 +198,11 @@ impl<C: Consensus> ReplicaNode<C> {
             let request = Request { payload, token, exclusive: true, last_decree: false };
             self.events.push(Event::Command(Command::Replicate(vec![request])));
         }
-        let (waits, mut restarts) =
-            (self.awaited_skip().is_some(), mem::take(&mut self.service.repairing.has_order));
+        let mut restarts = mem::take(&mut self.service.repairing.has_order);
         let (state, repairing) = (&self.state, &mut self.service.repairing);
         let lacks_state = state.progress.lacks_state();
-        // Its vote may be needed for the skip, or for another member to learn that the command is committed.
+        // Its vote may be needed for the skip, or for its source to learn what is committed.
+        let waits = lacks_state && state.service.repairs.lock().pending.is_some();
         if waits && !mem::replace(&mut repairing.counts, true) {
             self.events.insert(0, Event::CountsWithoutState);
         }
