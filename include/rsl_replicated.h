@@ -19,21 +19,25 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstdio>
+#include <cstring>
 #include <exception>
 #include <filesystem>
 #include <functional>
 #include <future>
 #include <initializer_list>
 #include <istream>
+#include <limits>
 #include <locale>
 #include <memory>
 #include <mutex>
 #include <optional>
 #include <ostream>
+#include <sstream>
 #include <stdexcept>
 #include <streambuf>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <type_traits>
 #include <utility>
 #include <variant>
@@ -213,9 +217,216 @@ private:
     std::shared_ptr<const Error> error_;
 };
 
+// ---- Saving a struct
+//
+// A state, a command or an answer can list its values in one member, as cereal and Boost have it:
+//
+//     template <class Archive> void serialize(Archive& archive) { archive(total, names); }
+//
+// A state without load then gets save, load and a digest, and any other type gets a Codec. A value is a number, an enum, a time, a
+// standard container, pair, tuple or optional of values, or has serialize itself. Numbers are exact. Values that are zero or empty are
+// left out, so a later build can append one that begins like that. Logs hold these bytes and digests, so neither may ever change.
+
+namespace detail {
+
+template <class, template <class...> class Expression, class... Types> inline constexpr bool compiles = false;
+template <template <class...> class Expression, class... Types>
+inline constexpr bool compiles<std::void_t<Expression<Types...>>, Expression, Types...> = true;
+template <class T> T& lvalue();
+
+// Calls a function for each value of a struct, with its number from 1.
+template <class Function> struct Archive {
+    template <class... Values> Archive& operator()(Values&... values) {
+        (each(++count, values), ...);
+        return *this;
+    }
+    template <class Value> Archive& operator&(Value& value) { return (*this)(value); }
+    Function each;
+    std::uint64_t count;
+};
+
+struct Ignore {
+    template <class Value> void operator()(std::uint64_t, Value&) const {}
+};
+template <class T> using Serializes = decltype(lvalue<T>().serialize(lvalue<Archive<Ignore>>()));
+template <class T> using IsTuple = decltype(std::tuple_size<T>::value);
+template <class T> using IsOptional = std::enable_if_t<std::is_same_v<T, std::optional<typename T::value_type>>>;
+template <class T> using IsTimePoint = decltype(lvalue<T>().time_since_epoch());
+template <class T> using IsDuration = typename T::period;
+template <class T> using IsMap = typename T::mapped_type;
+template <class T> using IsUnordered = typename T::hasher;
+template <class T> using IsContainer = decltype(lvalue<T>().insert(lvalue<T>().end(), lvalue<typename T::value_type>()));
+
+template <class T> inline constexpr bool is_struct = compiles<void, Serializes, T> || compiles<void, IsTuple, T>;
+template <class T> inline constexpr bool is_number = std::is_arithmetic_v<T> || std::is_enum_v<T> || compiles<void, IsDuration, T>;
+
+// serialize is not const, because it also loads.
+template <class T, class Function> void each_value(const T& whole, Function each) {
+    Archive<Function> archive{each, 0};
+    if constexpr (compiles<void, Serializes, T>) {
+        const_cast<T&>(whole).serialize(archive);
+    } else {
+        std::apply(archive, const_cast<T&>(whole));
+    }
+}
+
+template <class T> std::uint64_t bits_of(T number) {
+    static_assert(!std::is_same_v<T, long double>, "rsl: a long double differs between platforms");
+    if constexpr (compiles<void, IsTimePoint, T>) {
+        return bits_of(number.time_since_epoch());
+    } else if constexpr (compiles<void, IsDuration, T>) {
+        return bits_of(number.count());
+    } else if constexpr (std::is_floating_point_v<T>) {
+        // Processors differ in the bits of a NaN.
+        const double wide = number <= 0 || number > 0 ? static_cast<double>(number) : std::numeric_limits<double>::quiet_NaN();
+        std::uint64_t bits = 0;
+        std::memcpy(&bits, &wide, sizeof bits);
+        return bits;
+    } else if constexpr (std::is_same_v<T, char>) {
+        return static_cast<unsigned char>(number);
+    } else {
+        return static_cast<std::uint64_t>(number);
+    }
+}
+
+template <class T> T number_of(std::uint64_t bits) {
+    if constexpr (compiles<void, IsTimePoint, T>) {
+        return T(number_of<typename T::duration>(bits));
+    } else if constexpr (compiles<void, IsDuration, T>) {
+        return T(number_of<typename T::rep>(bits));
+    } else if constexpr (std::is_floating_point_v<T>) {
+        double wide = 0;
+        std::memcpy(&wide, &bits, sizeof bits);
+        return static_cast<T>(wide);
+    } else {
+        return static_cast<T>(bits);
+    }
+}
+
+template <class T> bool is_blank(const T& value) {
+    if constexpr (is_struct<T>) {
+        bool all = true;
+        each_value(value, [&all](std::uint64_t, const auto& one) { all = all && is_blank(one); });
+        return all;
+    } else if constexpr (is_number<T>) {
+        return bits_of(value) == 0;
+    } else if constexpr (compiles<void, IsOptional, T>) {
+        return !value;
+    } else {
+        static_assert(compiles<void, IsContainer, T>, "rsl: a value needs the member: template <class Archive> void serialize(Archive&)");
+        return value.empty();
+    }
+}
+
+inline std::uint64_t mix(std::uint64_t one, std::uint64_t other) {
+    const std::uint64_t sum = (((one << 23 | one >> 41) ^ other) + 0x9E3779B97F4A7C15) * 0xBF58476D1CE4E5B9;
+    const std::uint64_t again = (sum ^ sum >> 31) * 0x94D049BB133111EB;
+    return again ^ again >> 29;
+}
+
+// Takes the numbers of a value for its digest.
+struct Hasher {
+    void operator()(std::uint64_t number) { hash = mix(hash, number); }
+    std::uint64_t hash = 0;
+};
+
+// Takes them for a stream: seven bits in each byte, the lowest ones first.
+struct NumberWriter {
+    void operator()(std::uint64_t number) const {
+        for (; number >= 0x80; number >>= 7) into->sputc(static_cast<char>(number | 0x80));
+        into->sputc(static_cast<char>(number));
+    }
+    std::streambuf* into;
+};
+
+inline std::uint64_t read_number(std::streambuf& from) {
+    std::uint64_t number = 0;
+    for (int shift = 0, byte = 0; shift < 64 && (byte = from.sbumpc()) != std::char_traits<char>::eof(); shift += 7) {
+        number |= static_cast<std::uint64_t>(byte & 0x7f) << shift;
+        if (byte < 0x80) return number;
+    }
+    throw std::invalid_argument("the bytes were not written by serialize");
+}
+
+template <class T, class Sink> void write_value(const T& value, Sink& sink) {
+    if constexpr (is_struct<T>) {
+        each_value(value, [&sink](std::uint64_t number, const auto& one) {
+            if (is_blank(one)) return;
+            sink(number);
+            write_value(one, sink);
+        });
+        sink(0);
+    } else if constexpr (is_number<T>) {
+        sink(bits_of(value));
+    } else if constexpr (compiles<void, IsOptional, T>) {
+        sink(value.has_value());
+        if (value) write_value(*value, sink);
+    } else if constexpr (compiles<void, IsUnordered, T> && std::is_same_v<Sink, Hasher>) {
+        std::uint64_t sum = 0;
+        for (const auto& item : value) {
+            Hasher one;
+            write_value(item, one);
+            sum += one.hash;
+        }
+        sink(sum);
+    } else {
+        sink(value.size());
+        for (const typename T::value_type& item : value) write_value(item, sink);
+    }
+}
+
+// Without bytes, the value becomes zero or empty.
+template <class T> void read_value(T& value, std::streambuf* from) {
+    std::uint64_t first = from ? read_number(*from) : 0;
+    if constexpr (is_struct<T>) {
+        each_value(value, [&first, from](std::uint64_t number, auto& one) {
+            read_value(one, number == first ? from : nullptr);
+            if (number == first) first = read_number(*from);
+        });
+        if (first != 0) throw std::invalid_argument("this build does not know value " + std::to_string(first) + " of a struct");
+    } else if constexpr (is_number<T>) {
+        value = number_of<T>(first);
+        if (bits_of(value) != first) throw std::invalid_argument("a number does not fit its type in this build");
+    } else if constexpr (compiles<void, IsOptional, T>) {
+        value.reset();
+        if (first != 0) read_value(value.emplace(), from);
+    } else if constexpr (compiles<void, IsMap, T>) {
+        for (value.clear(); first > 0; --first) {
+            std::pair<typename T::key_type, typename T::mapped_type> item{};
+            read_value(item, from);
+            value.insert(value.end(), std::move(item));
+        }
+    } else {
+        for (value.clear(); first > 0; --first) {
+            typename T::value_type item{};
+            read_value(item, from);
+            value.insert(value.end(), std::move(item));
+        }
+    }
+}
+
+template <class T, bool = compiles<void, Serializes, T>> struct StructCodec {};
+template <class T> struct StructCodec<T, true> {
+    static void encode(const T& value, std::string& into) {
+        std::stringbuf bytes;
+        NumberWriter writer{&bytes};
+        write_value(value, writer);
+        into += bytes.str();
+    }
+    static T decode(std::string_view bytes) {
+        std::stringbuf from{std::string(bytes)};
+        T value{};
+        read_value(value, &from);
+        if (from.in_avail() > 0) throw std::invalid_argument("further bytes follow the value");
+        return value;
+    }
+};
+
+}  // namespace detail
+
 // ---- Formats
 
-// How commands and answers become bytes. The formats of this header are those of Rust. For a type of your own, write:
+// How commands and answers become bytes. The formats of this header are those of Rust. For a type of your own without serialize, write:
 //
 //     template <> struct rsl::Codec<Transfer> {
 //         static void encode(const Transfer& value, std::string& into);  // Appends the bytes.
@@ -223,7 +434,7 @@ private:
 //     };
 //
 // decode must throw rather than ignore a part, because this member would continue with another state than a newer one.
-template <class T, class Enable = void> struct Codec {};
+template <class T, class Enable = void> struct Codec : detail::StructCodec<T> {};
 
 namespace detail {
 
@@ -470,6 +681,8 @@ template <class Write> void write_stream(rsl_output* into, Write&& write) {
     OutputBuffer buffer(into);
     std::ostream out(&buffer);
     out.imbue(std::locale::classic());
+    // The usual six digits would change a double.
+    out.precision(std::numeric_limits<double>::max_digits10);
     out.exceptions(std::ios::badbit | std::ios::failbit);
     write(out);
     if (out.fail()) throw std::runtime_error("the stream has failed while the state was written");
@@ -816,15 +1029,10 @@ template <class T> auto as_result(Call<T>& call) noexcept { return detail::Await
 
 namespace detail {
 
-template <class, template <class...> class Expression, class... Types> inline constexpr bool compiles = false;
-template <template <class...> class Expression, class... Types>
-inline constexpr bool compiles<std::void_t<Expression<Types...>>, Expression, Types...> = true;
-
 template <class Expected, class Found> using Is = std::enable_if_t<std::is_same_v<Expected, Found>>;
 template <class Found> using IsVoid = Is<void, Found>;
 template <class Found> using IsHash = std::enable_if_t<is_integer64<Found> && std::is_unsigned_v<Found>>;
 template <class Found, class Expected> using Becomes = std::enable_if_t<std::is_convertible_v<Found, Expected>>;
-template <class T> T& lvalue();
 
 template <class T> using Encodes = IsVoid<decltype(Codec<T>::encode(lvalue<const T>(), lvalue<std::string>()))>;
 template <class T> using Decodes = Is<T, decltype(Codec<T>::decode(std::string_view()))>;
@@ -866,6 +1074,8 @@ RSL_MEMBER_(sync, IsVoid<decltype(lvalue<S>().sync(Notes()))>);
 RSL_MEMBER_(note, Is<std::optional<std::string>, decltype(lvalue<const S>().note({lvalue<std::uint32_t>()}))>);
 #undef RSL_MEMBER_
 
+template <class S> inline constexpr bool is_serialized = !has_load<S> && !has_save<S> && !has_snapshot<S> && compiles<void, Serializes, S>;
+
 // begin does not count, because containers have it too.
 template <class S> inline constexpr bool is_on_disk = has_commit<S> || has_sync<S> || has_note<S>;
 
@@ -876,8 +1086,8 @@ template <class S> constexpr bool check_members() {
                   "rsl: Answer needs an rsl::Codec with encode and decode, or has to be void");
     static_assert(compiles<void, Applies, S> || compiles<void, AppliesAt, S>,
                   "rsl: a state needs the public member: Answer apply(Command), or Answer apply(Command, rsl::Position)");
-    static_assert(fits_load<S>, "rsl: a state needs the public member: void load(std::istream&)");
-    static_assert(has_save<S> || has_snapshot<S> || std::is_final_v<S>, "rsl: a state needs save or snapshot");
+    static_assert(fits_load<S> || is_serialized<S>, "rsl: a state needs the public member: void load(std::istream&), or serialize");
+    static_assert(has_save<S> || has_snapshot<S> || is_serialized<S> || std::is_final_v<S>, "rsl: a state needs save or snapshot");
     static_assert(lacks_or_fits_save<S>, "rsl: save has to be public: void save(std::ostream&) const");
     static_assert(lacks_or_fits_snapshot<S>, "rsl: snapshot has to be public and const, and return a function: void(std::ostream&)");
     static_assert(lacks_or_fits_advance<S>, "rsl: advance has to be public: void advance(rsl::Time)");
@@ -935,12 +1145,13 @@ template <class S, class Make> struct Application {
         all.destroy = destroy<S>;
         all.apply = apply;
         all.load = load;
+        all.states = std::is_empty_v<Make> ? RSL_STATES_SEPARATE : RSL_STATES_MAY_SHARE;
         if constexpr (fits_service_version<S>) all.version = S::service_version();
-        if constexpr (fits_save<S>) all.save = save;
+        if constexpr (fits_save<S> || is_serialized<S>) all.save = save;
         if constexpr (fits_use_set_version<S>) all.use_version = use_version;
         if constexpr (fits_advance<S>) all.advance = advance;
         if constexpr (fits_alarm<S>) all.alarm = alarm;
-        if constexpr (fits_digest<S>) all.digest = digest;
+        if constexpr (fits_digest<S> || is_serialized<S>) all.digest = digest;
         if constexpr (fits_snapshot<S>) {
             using Snapshot = std::decay_t<decltype(lvalue<const S>().snapshot())>;
             all.snapshot = snapshot<Snapshot>;
@@ -979,6 +1190,31 @@ template <class S, class Make> struct Application {
             return state.apply(decode(command), position_of(command.position));
         } else {
             return state.apply(decode(command));
+        }
+    }
+
+    static void write_state(const S& state, std::ostream& out) {
+        if constexpr (is_serialized<S>) {
+            NumberWriter writer{out.rdbuf()};
+            write_value(state, writer);
+        } else {
+            state.save(out);
+        }
+    }
+    static void read_state(S& state, std::istream& in) {
+        if constexpr (is_serialized<S>) {
+            read_value(state, in.rdbuf());
+        } else {
+            state.load(in);
+        }
+    }
+    static std::uint64_t digest_of(const S& state) {
+        if constexpr (fits_digest<S>) {
+            return state.digest();
+        } else {
+            Hasher hasher;
+            write_value(state, hasher);
+            return hasher.hash;
         }
     }
 
@@ -1023,10 +1259,10 @@ template <class S, class Make> struct Application {
         });
     }
     static std::int32_t RSL_CALL save(const void* state, rsl_output* into) noexcept {
-        return guarded([&] { write_stream(into, [&](std::ostream& out) { own(state).save(out); }); });
+        return guarded([&] { write_stream(into, [&](std::ostream& out) { write_state(own(state), out); }); });
     }
     static std::int32_t RSL_CALL load(void* state, rsl_input* from) noexcept {
-        return guarded([&] { read_stream(from, [&](std::istream& in) { own(state).load(in); }); });
+        return guarded([&] { read_stream(from, [&](std::istream& in) { read_state(own(state), in); }); });
     }
     template <class Snapshot> static std::int32_t RSL_CALL snapshot(const void* state, void** taken) noexcept {
         return guarded([&] { *taken = new Snapshot(own(state).snapshot()); });
@@ -1046,7 +1282,7 @@ template <class S, class Make> struct Application {
         });
     }
     static std::int32_t RSL_CALL digest(const void* state, std::uint64_t* hash) noexcept {
-        return guarded([&] { *hash = own(state).digest(); });
+        return guarded([&] { *hash = digest_of(own(state)); });
     }
     static std::int32_t RSL_CALL begin(void* state) noexcept {
         return guarded([&] { own(state).begin(); });
@@ -1486,6 +1722,18 @@ public:
     template <class Draw, class View> void shake(std::uint64_t seed, std::uint32_t faults, Draw draw, View view) {
         Script<Draw&, View> script{draw, view, std::nullopt};
         detail::check(rsl_test_set_shake(handle(), seed, faults, script.on_draw, script.on_view, &script));
+    }
+    // Writes a file for check_history, to be kept with the tests: about 70 commands after the present state, with their answers, digests
+    // and some checkpoints.
+    template <class Draw> void record_history(const std::filesystem::path& file, std::uint64_t seed, Draw draw) const {
+        auto view = [](const State&) { return 0; };
+        Script<Draw&, decltype(view)> script{draw, view, std::nullopt};
+        detail::check(rsl_test_set_record_history(handle(), detail::c_text(detail::text_of(file)), seed, script.on_draw, &script));
+    }
+    // Throws unless this build, in this process, loads the checkpoints and replays the commands of such a file with the same digests.
+    // Without a digest it compares the answers.
+    void check_history(const std::filesystem::path& file) const {
+        detail::check(rsl_test_set_check_history(handle(), detail::c_text(detail::text_of(file))));
     }
 
 private:

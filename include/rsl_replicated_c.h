@@ -71,6 +71,12 @@
 // Flag of a write: only a leader takes it, and it has no time limit.
 #define RSL_WRITE_AT_LEADER 2
 
+// A second state may be made, loaded and destroyed to prove a checkpoint. Without snapshot, no command is applied meanwhile.
+#define RSL_STATES_MAY_SHARE 1
+
+// The same, and the states have nothing in common, so commands are always applied meanwhile.
+#define RSL_STATES_SEPARATE 2
+
 // Level of a log entry: details.
 #define RSL_ENTRY_DEBUG 1
 
@@ -194,6 +200,8 @@ typedef struct rsl_application {
   int32_t (RSL_CALL *sync)(void *state, const struct rsl_note *notes, size_t count);
   // Writes the note with this key, or nothing if there is none. No note is empty.
   int32_t (RSL_CALL *note)(const void *state, uint32_t key, struct rsl_output *into);
+  // An RSL_STATES code. With 0, checkpoints of a state in memory get no proof. Since ABI 1.15.
+  uint64_t states;
 } rsl_application;
 
 // A setting. Letter case, - and _ in its name do not count. docs/SETTINGS.md lists the names.
@@ -321,6 +329,10 @@ extern "C" {
 
 // Notes why the callback fails that runs on this thread. Returns what that callback should return.
 int32_t RSL_CALL rsl_callback_failed(const char *why);
+
+// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if this member has applied
+// it before, or if the service declares versions. Since ABI 1.15.
+int32_t RSL_CALL rsl_command_is_trusted(void);
 
 // Writes all of these bytes. After RSL_E_IO the callback should give up: it has failed in any case.
 rsl_status RSL_CALL rsl_output_write(struct rsl_output *output, const void *bytes, size_t len);
@@ -508,6 +520,19 @@ rsl_status RSL_CALL rsl_test_set_shake(const struct rsl_test_set *set,
                                        rsl_draw_fn draw,
                                        rsl_view_fn view,
                                        void *ctx);
+
+// Writes a file for rsl_test_set_check_history, to be kept with the tests: about 70 commands after the present state, with their
+// answers, digests and some checkpoints. It calls draw on this thread. Since ABI 1.15.
+rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
+                                                const char *file,
+                                                uint64_t seed,
+                                                rsl_draw_fn draw,
+                                                void *ctx);
+
+// Checks that this build, in this process, loads the checkpoints and replays the commands of such a file with the same digests.
+// Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+rsl_status RSL_CALL rsl_test_set_check_history(const struct rsl_test_set *set,
+                                               const char *file);
 
 #ifdef __cplusplus
 }  // extern "C"

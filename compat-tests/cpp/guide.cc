@@ -10,8 +10,7 @@ struct Sum {
     using Command = std::uint64_t;
     using Answer = std::uint64_t;
     Answer apply(Command more) { return total += more; }
-    void save(std::ostream& out) const { out << total; }
-    void load(std::istream& in) { in >> total; }
+    template <class Archive> void serialize(Archive& archive) { archive(total); }
     std::uint64_t total = 0;
 };
 
@@ -56,8 +55,16 @@ struct Stored {
     void rollback() { data.rollback(); }
     void sync(const rsl::Notes& notes) { data.begin(); data.commit(notes); data.flush(); }
     std::optional<std::string> note(std::uint32_t key) const { return data.find(key); }
-    auto snapshot() const { return [sum = data.sum](std::ostream& out) { out << sum; }; }
-    void load(std::istream& in) { data.begin(); in >> data.sum; data.commit({}); }
+    auto snapshot() const {
+        std::string bytes;
+        rsl::Codec<Sum>::encode(Sum{data.sum}, bytes);
+        return [bytes](std::ostream& out) { out << bytes; };
+    }
+    void load(std::istream& in) {
+        data.begin();
+        data.sum = rsl::Codec<Sum>::decode(std::string(std::istreambuf_iterator<char>(in), {})).total;
+        data.commit({});
+    }
     Database data;
 };
 

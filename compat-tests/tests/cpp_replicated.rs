@@ -64,6 +64,7 @@ tests! {
     checkpoints_and_backups_restore_the_state: "backups",
     a_state_on_disk_has_time_and_alarms: "on_disk",
     shake_names_a_broken_clause: "shake",
+    a_struct_saves_itself_and_a_bad_build_is_found: "builds",
 }
 
 /// The tests use every member of the header, beside `rsl.h`. `cargo xtask windows --only headers` gives them to mingw.

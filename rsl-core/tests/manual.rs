@@ -2,13 +2,12 @@
 
 #![cfg(all(unix, feature = "testing", feature = "tls", feature = "metrics-server"))]
 
-use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use rsl_core::replicated::Application;
 
 /// As in the README.
-#[derive(Default)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Sum(u64);
 
 impl Application for Sum {
@@ -20,13 +19,7 @@ impl Application for Sum {
         self.0
     }
 
-    fn save(&self, file: &mut dyn Write) -> io::Result<()> {
-        write!(file, "{}", self.0)
-    }
-
-    fn load(&mut self, file: &mut dyn Read) -> io::Result<()> {
-        io::read_to_string(file)?.parse().map(|sum| self.0 = sum).map_err(io::Error::other)
-    }
+    rsl_core::json_state!(Sum);
 }
 
 // One member, and five.
@@ -56,6 +49,7 @@ async fn main() -> StoreResult<()> {
 // A state on disk.
 
 use rsl_core::replicated::{Batch, DiskApplication, Notes, Snapshot};
+use std::io::{self, Read, Write};
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 /// The sum, the notes of the library, and their directory.

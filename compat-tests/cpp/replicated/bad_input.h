@@ -57,7 +57,8 @@ inline void starts() {
         settings.log_level = rsl::Level::Debug;
         FAILS(Failed, "file", Replica::start(settings, [held] { return Bank(); }));
     }
-    CHECK(held.use_count() == 1 && Bank::alive == 1);
+    // The member that runs also keeps its first, empty state.
+    CHECK(held.use_count() == 1 && Bank::alive == 2);
     FAILS(Invalid, "NUL", first.remove_member(std::string("2\0" "3", 3)));
     FAILS(Invalid, "", first.add_member("2", "no address"));
 }

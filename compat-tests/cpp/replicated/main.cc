@@ -14,7 +14,7 @@ int main(int count, char** words) {
     const std::pair<std::string_view, void (*)()> tests[] = {
         {"formats", formats}, {"starts", starts},   {"commands", commands}, {"exceptions", exceptions}, {"results", results},
         {"stopped", stopped}, {"writes", writes},   {"stream", stream},     {"versions", versions},     {"destruction", destruction},
-        {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},
+        {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},           {"builds", builds},
 #ifdef __cpp_impl_coroutine
         {"coroutines", coroutines},
 #endif

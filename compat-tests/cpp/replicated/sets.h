@@ -1,6 +1,10 @@
 // Tests of what a set offers: writes at any member, the stream, versions, members, backups, a state on disk, and the test set.
 #pragma once
 
+#include <array>
+#include <iomanip>
+#include <unordered_map>
+
 #include "states.h"
 
 inline void writes() {
@@ -192,6 +196,76 @@ inline void on_disk() {
     set.restart(1);
     set.wipe(2);
     CHECK(set.same_state(&Leases::summary) == "2 granted, 1 ends");
+}
+
+enum class Role { Editor, Reader };
+
+struct Grant {
+    template <class Archive> void serialize(Archive& archive) { archive(user, role, share); }
+    std::string user;
+    Role role = Role::Editor;
+    double share = 0;
+};
+
+struct Shop {
+    using Command = Grant;
+    using Answer = std::int64_t;
+    Answer apply(const Grant& grant) {
+        grants[grant.user].push_back(grant);
+        last = {grant.share + last.first, grant.role};
+        return --debt;
+    }
+    template <class Archive> void serialize(Archive& archive) { archive(grants, last, debt, since); }
+    std::unordered_map<std::string, std::vector<Grant>> grants;
+    std::pair<double, std::optional<Role>> last;
+    int debt = 0;
+    rsl::Time since;
+};
+
+struct LaterShop : Shop {
+    template <class Archive> void serialize(Archive& archive) { archive(grants, last, debt, since, added); }
+    std::array<bool, 2> added{};
+};
+
+struct ForgetfulShop : Shop {
+    Answer apply(const Grant& grant) { return Shop::apply({grant.user, Role::Editor, grant.share}); }
+};
+
+struct LossyTill {
+    using Command = std::uint64_t;
+    using Answer = void;
+    void apply(Command cents) { total += static_cast<double>(cents) / 100; }
+    void save(std::ostream& out) const { out << std::setprecision(3) << total; }
+    void load(std::istream& in) { in >> total; }
+    std::uint64_t digest() const { return static_cast<std::uint64_t>(total * 100); }
+    double total = 0;
+};
+
+// [V7-59] [V7-60]
+inline void builds() {
+    const auto draw = [](std::uint64_t random) {
+        return Grant{std::to_string(random % 7), static_cast<Role>(random % 2), static_cast<double>(random % 1000) / 7};
+    };
+    rsl::TestSet<Shop> set(3);
+    set.shake(1, 2, draw, [](const Shop& shop) { return shop.last.first; });
+    set.record_history(scratch / "shop.history", 1, draw);
+    rsl::TestSet<LaterShop>(1).check_history(scratch / "shop.history");
+    THROWS(Failed, "reads the history differently", rsl::TestSet<ForgetfulShop>(1).check_history(scratch / "shop.history"));
+    THROWS(Failed, "cannot be read", set.check_history(scratch / "missing"));
+
+    // Logs hold these bytes and such digests.
+    std::string bytes;
+    rsl::Codec<Grant>::encode({"a", Role::Reader, 0}, bytes);
+    CHECK(bytes == std::string("\1\1a\2\1\0", 6));
+    Shop known;
+    known.apply({"a", Role::Reader, 0.5});
+    rsl::detail::Hasher hasher;
+    rsl::detail::write_value(known, hasher);
+    CHECK(hasher.hash == 13346891026766843263U);
+
+    rsl::TestSet<LossyTill> lossy(1);
+    lossy.write(1234567);
+    THROWS(Failed, "another digest", lossy.member(0).checkpoint().get());
 }
 
 inline void shake() {

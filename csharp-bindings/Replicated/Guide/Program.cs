@@ -8,7 +8,7 @@ builder.Services.AddReplicated<Sum>(builder.Configuration.GetSection("Rsl"));
 await using var app = builder.Build();
 var sum = app.Services.GetRequiredService<IReplicated<Sum>>();
 app.MapPost("/{more}", async (long more, CancellationToken token) => await sum.WriteAsync(more, token));
-app.MapGet("/", (CancellationToken token) => sum.ReadAsync(state => state.Total, token));
+app.MapGet("/", (CancellationToken token) => sum.ReadAsync(state => state.Data, token));
 app.MapHealthChecks("/readyz", new() { ResultStatusCodes = { [HealthStatus.Degraded] = 503 } });
 app.MapGet("/metrics", Replicated.PrometheusMetrics);
 app.MapPost("/backup", (CancellationToken token) => sum.BackupAsync("sum.backup", token));
@@ -37,12 +37,9 @@ for (int start = 0; start < 2; start++)
     Console.WriteLine($"stored {await stored.WriteAsync(1)}");
 }
 
-sealed class Sum : IReplicatedState<long, long>
+sealed class Sum : JsonState<long>, IReplicatedState<long, long>
 {
-    public long Total { get; private set; }
-    public long Apply(long more) => Total += more;
-    public void Save(Stream stream) => JsonSerializer.Serialize(stream, Total);
-    public void Load(Stream stream) => Total = JsonSerializer.Deserialize<long>(stream);
+    public long Apply(long more) => Data += more;
 }
 
 // Sum, with a Database of your own that has transactions.

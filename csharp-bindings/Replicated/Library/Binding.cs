@@ -20,7 +20,8 @@ internal abstract class Binding(uint serviceVersion)
         [0xFF, 0x9C, 0x52, 0x53, 0x4C, 0xE1, 0x07, 0xB4, 0x6D, 0xD8, 0x31, 0xFA, 0x85, 0x2E, 0xC3, 0x70];
 
     /// <summary>Applies a command and writes its answer. Returns why that has no encoded form, if it has none.</summary>
-    internal abstract Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer);
+    /// <remarks>A trusted command is not checked for unknown fields.</remarks>
+    internal abstract Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted);
 
     /// <summary>Writes a command whose type the compiler could not check, and returns the version that it needs.</summary>
     internal abstract uint EncodeAny(object? command, ArrayBufferWriter<byte> into);
@@ -32,11 +33,11 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     private readonly Codec<TAnswer> answers;
     private readonly Func<TCommand, uint>? required;
 
-    internal Binding(object? codecs, Versions? versions)
+    internal Binding(object? codecs, Versions? versions, bool enumsByName)
         : base(versions?.OfService ?? 0)
     {
         (commands, answers) = codecs is null
-            ? (Codec.Default<TCommand>(), Codec.Default<TAnswer>())
+            ? (Codec.Usual<TCommand>(enumsByName), Codec.Usual<TAnswer>(enumsByName))
             : ((Codec<TCommand>, Codec<TAnswer>))codecs;
         if (commands is null || answers is null)
         {
@@ -49,9 +50,9 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer)
+    internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted)
     {
-        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(commands.DecodeCommand(command));
+        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(isTrusted ? commands.Decode(command) : commands.DecodeCommand(command));
         try
         {
             answers.Encode(value, answer);
@@ -80,7 +81,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
             {
                 throw new ArgumentNullException(nameof(command));
             }
-            commands.EncodeCommand(command, into);
+            commands.EncodeCommand(command, into, wantsSeal: ServiceVersion == 0);
             return required?.Invoke(command) ?? 0;
         }
         catch (Exception error)
@@ -89,7 +90,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal TCommand DecodeCommand(ReadOnlySpan<byte> bytes) => commands.DecodeCommand(bytes);
+    internal TCommand DecodeCommand(ReadOnlySpan<byte> bytes) => commands.Decode(bytes);
 
     internal TAnswer DecodeAnswer(ReadOnlySpan<byte> bytes)
     {

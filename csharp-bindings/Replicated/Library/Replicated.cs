@@ -16,7 +16,8 @@ public static class Replicated
     /// <param name="cancellationToken">It ends the wait. The member then ends by itself, as soon as it has loaded its state.</param>
     /// <exception cref="ReplicatedException">A setting is wrong, or the member cannot start.</exception>
     public static Task<IReplicated<TState>> StartAsync<TState>(ReplicatedSettings settings, CancellationToken cancellationToken = default)
-        where TState : class, IReplicatedState, new() => StartAsync(settings, static () => new TState(), cancellationToken);
+        where TState : class, IReplicatedState, new() =>
+        Start<TState>(Application.InMemory(static () => new TState(), settings, isSeparate: true), settings, cancellationToken);
 
     /// <summary>Starts a member whose state in memory comes from a factory, which must make a new and empty one each time.</summary>
     /// <exception cref="ReplicatedException">A setting is wrong, or the member cannot start.</exception>

@@ -15,12 +15,13 @@ public interface IReplicatedState
 
     /// <summary>
     /// Reads what was saved: into a state in memory that was just created, or in place of a state on disk, whose notes it leaves alone.
+    /// The member also loads each checkpoint that it has saved into a new state in memory, to prove it, and then disposes that state.
     /// </summary>
     /// <param name="stream">It is buffered, and valid until this method returns.</param>
     void Load(Stream stream);
 
     // The generic interfaces implement these three. That tells the library their type arguments without reflection.
-    internal static abstract Binding Bind(object? codecs, Versions? versions);
+    internal static abstract Binding Bind(object? codecs, Versions? versions, bool enumsByName);
 
     internal static virtual object? OwnCodecs => null;
 
@@ -41,7 +42,8 @@ public interface IReplicatedState<TCommand, TAnswer> : IReplicatedState
     /// </summary>
     TAnswer Apply(TCommand command);
 
-    static Binding IReplicatedState.Bind(object? codecs, Versions? versions) => new Binding<TCommand, TAnswer>(codecs, versions);
+    static Binding IReplicatedState.Bind(object? codecs, Versions? versions, bool enumsByName) =>
+        new Binding<TCommand, TAnswer>(codecs, versions, enumsByName);
 }
 
 /// <summary>A state that is saved on another thread while commands are applied. It needs no Save of its own.</summary>
@@ -94,7 +96,7 @@ public interface ITimedState
 public interface IDigestState
 {
     /// <summary>
-    /// Returns a hash of all that the commands have made of the state. Every process must compute the same one, which
+    /// Returns a hash of all that the commands have made of the state. Every process and later build must compute the same one, which
     /// <see cref="HashCode"/> and <see cref="string.GetHashCode()"/> do not. After an exception this digest is left out.
     /// </summary>
     ulong Digest();

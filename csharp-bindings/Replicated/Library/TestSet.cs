@@ -89,7 +89,8 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
 
     /// <summary>
     /// Checks each clause of the contract of a state, and then runs the set through random faults. The exception names the first broken
-    /// clause. It needs three members, whose calls fail meanwhile.
+    /// clause. It needs three members, whose calls fail meanwhile. A state in memory with a constructor without parameters also applies
+    /// the commands in a second process, which has other hash codes and does not reach the program's Main.
     /// </summary>
     /// <param name="seed">It decides the commands and the faults.</param>
     /// <param name="faults">The number of faults.</param>
@@ -99,7 +100,28 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
     {
         ArgumentOutOfRangeException.ThrowIfNegative(faults);
         ArgumentNullException.ThrowIfNull(command);
-        return steps.ShakeAsync(seed, (uint)faults, random => command(random), Untyped(view));
+        return ShakeTwiceAsync(seed, (uint)faults, random => command(random), Untyped(view));
+    }
+
+    /// <summary>
+    /// Writes a file for <see cref="CheckHistoryAsync"/>, to be kept with the tests: about 70 commands after the present state, with
+    /// their answers, digests and some checkpoints.
+    /// </summary>
+    public Task RecordHistoryAsync<TCommand>(string file, ulong seed, Func<ulong, TCommand> command)
+    {
+        ArgumentNullException.ThrowIfNull(file);
+        ArgumentNullException.ThrowIfNull(command);
+        return steps.RecordHistoryAsync(file, seed, random => command(random));
+    }
+
+    /// <summary>
+    /// Throws unless this build loads the checkpoints and replays the commands of such a file with the same digests. Without a digest it
+    /// compares the answers.
+    /// </summary>
+    public Task CheckHistoryAsync(string file)
+    {
+        ArgumentNullException.ThrowIfNull(file);
+        return steps.RunAsync(set => Native.rsl_test_set_check_history(set, file));
     }
 
     /// <inheritdoc/>
@@ -117,6 +139,34 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
     {
         ArgumentNullException.ThrowIfNull(view);
         return state => view((TState)state);
+    }
+
+    private async Task ShakeTwiceAsync(ulong seed, uint faults, Func<ulong, object?> command, Func<object, string> view)
+    {
+        List<byte[]> drawn = [];
+        byte[]? saved = typeof(TState).IsAssignableTo(typeof(IDiskState))
+            ? null
+            : await members[await LeaderAsync().ConfigureAwait(false)].ReadAsync(Saved).ConfigureAwait(false);
+        await steps.ShakeAsync(seed, faults, command, view, drawn).ConfigureAwait(false);
+        if (saved is not null)
+        {
+            await Task.Run(() => SecondProcess.Compare(steps.Application, saved, drawn)).ConfigureAwait(false);
+        }
+    }
+
+    /// <summary>A Save that fails is left to the checks, which name it.</summary>
+    private static byte[] Saved(TState state)
+    {
+        using MemoryStream stream = new();
+        try
+        {
+            ((IReplicatedState)state!).Save(stream);
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            return [];
+        }
+        return stream.ToArray();
     }
 
     private uint Index(int member)

@@ -63,6 +63,12 @@ static partial class FormatTests
             {
                 await newer.WriteAsync(json);
             }
+            await using (var again = await Replicated.StartAsync(place.Alone(), () => new Function<Pay, long>(pay => pay.Amount)))
+            {
+                // A member does not judge again what it has applied.
+                await again.ReadyAsync();
+            }
+            File.Delete(Directory.GetFiles(place.Alone().Directory!, "execution.txt", SearchOption.AllDirectories).Single());
             long applied = 0;
             async Task Replay()
             {

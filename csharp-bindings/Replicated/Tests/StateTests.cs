@@ -174,7 +174,16 @@ static class StateTests
         public Snapshot Snapshot()
         {
             long value = Value;
-            return new(stream => { onSave(); new BinaryWriter(stream).Write(value); }, new Sum { OnDispose = onDispose });
+            void Save(Stream stream)
+            {
+                // The library also saves an empty state, to see that the states share nothing.
+                if (value != 0)
+                {
+                    onSave();
+                }
+                new BinaryWriter(stream).Write(value);
+            }
+            return new(Save, new Sum { OnDispose = onDispose });
         }
     }
 

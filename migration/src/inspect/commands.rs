@@ -163,6 +163,9 @@ impl Entry<'_> {
             Kind::Numbered(id) | Kind::Checked(id) => ("once".to_owned(), Some(id), command),
             Kind::Check { .. } => ("check".to_owned(), None, command),
             Kind::Version(version) => (format!("version={version}"), None, command),
+            Kind::Agreed(agreed) => {
+                (format!("digest={}:{:016x}", agreed.decree, agreed.digest), None, command)
+            }
             Kind::ResetTime => ("reset-time".to_owned(), None, command),
             Kind::Skip(position) => (format!("skip={position}"), None, command),
             other => (format!("{other:?}").to_lowercase(), None, command),

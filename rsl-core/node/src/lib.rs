@@ -30,7 +30,8 @@ pub use batch::{Appended, Batch, SpaceCheck, Written};
 pub use changes::{Change, ChangeRefused, Check, LastChange, edited, is_same_place};
 pub use execution::{
     Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote,
-    Notification, Performed, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step, WholeState,
+    Notification, Performed, Proof, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step,
+    WholeState,
 };
 pub use node::{
     Action, CookieMaker, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,
@@ -39,6 +40,6 @@ pub use node::{
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;
 pub use shared::{
-    Admission, CLOCK_TOLERANCE, CallbackLock, Cookie, Grouping, Inside, NodeState, Progress, Refused,
+    Admission, CLOCK_TOLERANCE, CallbackLock, Checks, Cookie, Grouping, Inside, NodeState, Progress, Refused,
     ServiceState, Stopwatch, Stored, samples_differ,
 };

@@ -247,6 +247,7 @@ impl World<'_> {
             process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
         };
         let may_fail = may_fail
+            || known.build.flaw.is_some()
             || ((self.course.is_open() || known.has_refused)
                 && known.process.as_ref().is_some_and(is_excused));
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));

@@ -99,6 +99,7 @@ impl World<'_> {
                 known.process = Some(process);
                 self.counts.starts += 1;
                 self.review_witnesses();
+                self.note_start_of_release(node);
                 self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
                     format!(
                         "node {node} starts in version {version}: accepted {}, promised {}, executed {}",

@@ -33,13 +33,17 @@ pub(super) struct Course {
     /// The request with the mistake, when it was submitted, and the newest decree then.
     token: u64,
     submitted_at: Option<Instant>,
-    proposed: Decree,
+    pub(super) proposed: Decree,
     /// Where it is in the log.
     position: Option<Position>,
     /// When the operator has last changed course.
     since: Instant,
     /// The members that stay down until the command is skipped.
     left_out: Vec<usize>,
+    /// The version of the build to which the operator goes back.
+    pub(super) sound_version: u32,
+    /// Nobody could have noticed the mistake of a bad build.
+    pub(super) is_unwitnessed: bool,
 }
 
 impl Course {
@@ -77,7 +81,9 @@ impl World<'_> {
 
     /// A member has ended for its program. One that is too old gets the newest, as the message says.
     pub(super) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
-        if !why.starts_with("poison") {
+        if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
+            self.roll_forward(node, why);
+        } else if !why.starts_with("poison") {
             if self.checker.history.configurations().count() <= 1 && node < self.plan.initial {
                 return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
             }
@@ -89,6 +95,9 @@ impl World<'_> {
     /// No difference is found unless one is planted, and its position is never a wrong one.
     pub(super) fn check_service(&self, node: usize) -> Check {
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
+        if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
+            return self.check_release(node, process);
+        }
         let now = process.clock.shows(self.now);
         if !process
             .node
@@ -154,6 +163,7 @@ impl World<'_> {
         self.course.position = self.checker.population.planted.first().copied();
         let is_over = match (incident, self.course.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
+            (Incident::BadRelease(flaw), _) => self.roll_out(flaw),
             (Incident::TimeAhead, _) => self.reset_time(),
             (Incident::Poison { immune }, _) => self.skip_poison(immune),
             (Incident::BadBuild { node }, _) => self.skip_alone(node),

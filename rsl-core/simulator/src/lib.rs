@@ -99,6 +99,7 @@ mod outage;
 mod perform;
 mod plan;
 mod process;
+mod releases;
 mod rng;
 mod service;
 mod slips;

@@ -9,7 +9,8 @@ use super::app::App;
 use super::plan::Plan;
 use super::service::{Build, Executed, Service, Store, digest_of_saved};
 use rsl_core_node::{
-    Admission, CallbackLock, Cookie, Executor, Host, NodeState, Notification, Refused, Snapshot,
+    Admission, CallbackLock, Checks, Cookie, Executor, Host, NodeState, Notification, Proof, Refused,
+    Snapshot,
 };
 use rsl_core_protocol::engine::{Event, StopReason};
 use rsl_core_protocol::types::{Decree, Instant};
@@ -62,6 +63,8 @@ impl Machine {
         let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
         let state = Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default()));
         let (service, shared) = (plan.service, &state.service);
+        let digest_since_version = if build.changes_digest { build.version } else { 0 };
+        shared.configure(Checks { digest_since_version, ..Checks::default() });
         let application = if service.stores_state {
             Application::Replicated(Box::new(Service::on_disk(store, build).within(shared)))
         } else if service.is_replicated {
@@ -215,6 +218,10 @@ impl Host for Machine {
             })),
             Application::Replicated(service) => service.snapshot(),
         }
+    }
+
+    fn proof(&self) -> Option<Proof> {
+        self.service()?.proof()
     }
 
     fn notify(&self, notification: Notification) {

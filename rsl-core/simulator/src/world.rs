@@ -301,7 +301,7 @@ impl<'a> World<'a> {
             };
             self.now = at;
             match self.happen(*event) {
-                Err(violation) if self.has_undetectable_fault() => {
+                Err(violation) if self.has_undetectable_fault() || self.course.is_unwitnessed => {
                     self.trace.note(self.now, &[45], || {
                         format!("nobody could detect the cause: {}", violation.text)
                     });

@@ -67,8 +67,8 @@ fn a_majority_makes_progress_alone() {
 /// new sets from what is left.
 #[test]
 fn any_faults_leave_one_history() {
-    use RareBranch::{SkipAgreed, StateTaken, StoppedForDifference, VersionRaised};
-    let mut repairs = vec![StoppedForDifference, StateTaken, SkipAgreed, VersionRaised];
+    use RareBranch::{Refuted, SkipAgreed, StateTaken, StoppedForDifference, VersionRaised};
+    let mut repairs = vec![Refuted, StoppedForDifference, StateTaken, SkipAgreed, VersionRaised];
     let mut reached = Counts::default();
     for seed in 0..48 {
         let outcome = simulate(seed, Profile::Swarm, None);

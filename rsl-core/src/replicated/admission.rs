@@ -22,9 +22,15 @@ impl<A: Replicable> Replicated<A> {
         let shared = self.0.replica.shared();
         let clocks = || (wall_time(), shared.clock.now());
         match self.0.machine.core.admit(A::version_for(command), &shared.service, clocks) {
-            Ok(time) => encode(kind, time, command, shared.admission.longest_request())
-                .map(Ok)
-                .map_err(WriteError::Invalid),
+            Ok(time) => encode(
+                kind,
+                time,
+                command,
+                shared.admission.longest_request(),
+                !self.0.machine.core.has_versions(),
+            )
+            .map(Ok)
+            .map_err(WriteError::Invalid),
             Err(why) => Ok(Err(why)),
         }
     }

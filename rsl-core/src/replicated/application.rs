@@ -23,7 +23,8 @@ pub trait Application: Send + Sync + 'static {
     /// Then there is no checkpoint, and the replica tries again later.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
 
-    /// Reads what [`save`](Self::save) has written into an application that was just created.
+    /// Reads what [`save`](Self::save) has written into an application that was just created. The member also calls it to prove each
+    /// checkpoint that it has saved, and then drops that object.
     ///
     /// # Errors
     /// Then an older checkpoint is loaded.
@@ -83,8 +84,8 @@ pub trait Timed {
 /// A state that can be compared with those of the other members. One that differs from a majority stops serving.
 pub trait StateDigest {
     /// A hash of all that the commands have made of the state, and of nothing else: not of the order of a `HashMap`, of the layout of
-    /// a file, or of the [`Notes`](super::Notes). Members with the same [version](Application::service_version) must compute it in the
-    /// same way, so avoid `DefaultHasher`, which may change with the compiler.
+    /// a file, or of the [`Notes`](super::Notes). The log keeps it, and later builds must compute the same one for the same
+    /// commands, unless the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may change with the compiler.
     ///
     /// It is taken every two seconds while there are writes, or so rarely that it takes a hundredth of the time. No command is applied
     /// meanwhile, so a large state should keep it up to date in `apply`.

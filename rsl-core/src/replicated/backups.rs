@@ -1,9 +1,14 @@
 //! Checkpoints and backups.
 
 use std::fs::File;
+use std::future::poll_fn;
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 use std::sync::mpsc;
+use std::task::Poll;
 use std::time::Duration;
+
+use tokio::sync::oneshot;
 
 use super::handle::blocking;
 use super::machine::{Reply, cookie_of};
@@ -27,7 +32,7 @@ impl<A: Replicable> Replicated<A> {
     /// replicas try again, and the call waits. The file of a state on disk only points to that state.
     ///
     /// # Errors
-    /// Like [`write`](Self::write).
+    /// Like [`write`](Self::write), and [`WriteError::Unproven`].
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
         let Reply::Checkpoint(decree, term) = self.submit(Kind::Checkpoint.bare(None), cookie_of)?.await?
         else {
@@ -35,12 +40,22 @@ impl<A: Replicable> Replicated<A> {
         };
         // Dropped with this future.
         let (_caller, waits) = mpsc::channel();
-        let replica = self.0.replica.clone();
-        let thread = std::thread::Builder::new().name("rsl call".to_owned());
-        if let Err(error) = thread.spawn(move || renew_copy(&replica, decree, &waits)) {
+        let (replica, (fails, mut failure)) = (self.0.replica.clone(), oneshot::channel());
+        let watch = move || watch_checkpoint(&replica, decree, &waits).map(|why| fails.send(why));
+        if let Err(error) = std::thread::Builder::new().name("rsl call".to_owned()).spawn(watch) {
             tracing::error!(%error, "no thread to watch the copy of a checkpoint");
         }
-        match self.0.machine.checkpoint_of(decree, term).await {
+        let (mut saved, mut is_watched) = (pin!(self.0.machine.checkpoint_of(decree, term)), true);
+        let outcome = poll_fn(|context| {
+            if let Poll::Ready(path) = saved.as_mut().poll(context) {
+                return Poll::Ready(Ok(path));
+            } else if is_watched && let Poll::Ready(ended) = Pin::new(&mut failure).poll(context) {
+                is_watched = false;
+                return ended.map_or(Poll::Pending, |why| Poll::Ready(Err(WriteError::Unproven(why))));
+            }
+            Poll::Pending
+        });
+        match outcome.await? {
             Some(path) => Ok(path),
             None if self.has_ended() => Err(WriteError::Stopped),
             None => Err(WriteError::Unknown(self.leader())),
@@ -79,17 +94,21 @@ impl<A: Replicable> Replicated<A> {
 }
 
 /// Has the leader copy a checkpoint of `decree` for as long as the caller waits. The engine forgets the request when any copy ends,
-/// also one that has failed or has brought an older checkpoint.
-fn renew_copy(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) {
+/// also one that has failed or has brought an older checkpoint. Returns the reason if no checkpoint passes its proof.
+fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
     while waits.recv_timeout(LOOK) == Err(mpsc::RecvTimeoutError::Timeout) {
-        let Some(status) = replica.status() else { return };
+        let status = replica.status()?;
         if !replica.is_primary() || status.log_range.checkpointed_decree >= decree {
-            return;
+            return None;
         }
-        if status.copy_at.is_none() {
+        let is_alone = replica.configuration().1.nodes.iter().filter(|node| node.is_voting()).count() == 1;
+        if let Some(why) = replica.shared().service.failed_proof(is_alone) {
+            return Some(why);
+        } else if status.copy_at.is_none() {
             replica.want_checkpoint(decree);
         }
     }
+    None
 }
 
 /// Makes the directory of a member of a new set from a backup. Every member of the new set is made from the same backup, with

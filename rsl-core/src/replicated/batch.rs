@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::SystemTime;
 
-use super::request::decode;
+use super::request::{decode, decode_whole};
 use super::state::Typed;
 use super::{Codec, Notes, Position};
 use crate::node::replicated as untyped;
@@ -41,6 +41,7 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
     /// # Errors
     /// The first one of `apply`.
     pub fn run<E>(self, mut apply: impl FnMut(Command, Position) -> Result<Answer, E>) -> Result<Notes, E> {
+        let decode = if self.untyped.is_trusted() { decode } else { decode_whole };
         self.untyped.run(|command, at| apply(decode(command), at).map(Typed))
     }
 }

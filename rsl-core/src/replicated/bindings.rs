@@ -9,6 +9,7 @@ use crate::metrics::Health;
 use crate::replica::shared::Replicas;
 
 pub use super::named::Named;
+pub use crate::node::replicated::Objects;
 
 /// Makes an empty state in memory.
 pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
@@ -20,10 +21,12 @@ pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
 pub async fn start<A: Replicable>(
     settings: Settings,
     first: A,
-    create: Option<Create<A>>,
+    create: Option<(Create<A>, Objects)>,
 ) -> Result<Replicated<A>, StartFailure> {
-    let (memory, create) =
-        (settings.stream_memory, create.map(|create| Box::new(move || Typed(create())) as _));
+    let (memory, create) = (
+        settings.stream_memory,
+        create.map(|(create, objects)| (Box::new(move || Typed(create())) as _, objects)),
+    );
     Replicated::launch(settings, move || Machine::new(first, create, memory)).await
 }
 
@@ -31,6 +34,12 @@ pub async fn start<A: Replicable>(
 #[must_use]
 pub fn with_log(settings: Settings, log: u32) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
+}
+
+/// Whether the commands of a batch need no check for unknown fields.
+#[must_use]
+pub const fn is_trusted<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> bool {
+    batch.untyped.is_trusted()
 }
 
 /// Like [`Batch::run`], without decoding the commands.

@@ -20,16 +20,16 @@ pub trait Codec: Sized + Send + 'static {
     /// ends, because the others have applied it. So fail rather than ignore a part: this member would continue with another state.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 
-    /// Checks that the bytes of a new command can be read again. Returns what follows them in the log.
+    /// Checks that these bytes give a new command back. Returns what follows them in the log.
     #[doc(hidden)]
-    fn seal_command(bytes: &[u8]) -> io::Result<&'static [u8]> {
+    fn seal(&self, bytes: &[u8], _wants_seal: bool) -> io::Result<&'static [u8]> {
         Self::decode(bytes).map(|_| &[][..])
     }
 
-    /// Reads a command of the log.
+    /// Checks that a command of the log has all that was in its bytes.
     #[doc(hidden)]
-    fn decode_command(bytes: &[u8]) -> io::Result<Self> {
-        Self::decode(bytes)
+    fn check_whole(&self, _bytes: &[u8]) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -52,7 +52,7 @@ impl Codec for Vec<u8> {
         Ok(bytes.to_vec())
     }
 
-    fn seal_command(_: &[u8]) -> io::Result<&'static [u8]> {
+    fn seal(&self, _: &[u8], _: bool) -> io::Result<&'static [u8]> {
         Ok(&[])
     }
 }
@@ -91,22 +91,21 @@ impl<T: Codec> Codec for Option<T> {
         }
     }
 
-    fn seal_command(bytes: &[u8]) -> io::Result<&'static [u8]> {
-        bytes.strip_prefix(&[1]).map_or_else(|| Self::decode(bytes).map(|_| &[][..]), T::seal_command)
+    fn seal(&self, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
+        self.as_ref().map_or(Ok(&[]), |value| value.seal(&bytes[1..], wants_seal))
     }
 
-    fn decode_command(bytes: &[u8]) -> io::Result<Option<T>> {
-        bytes
-            .strip_prefix(&[1])
-            .map_or_else(|| Self::decode(bytes), |value| T::decode_command(value).map(Some))
+    fn check_whole(&self, bytes: &[u8]) -> io::Result<()> {
+        self.as_ref().map_or(Ok(()), |value| value.check_whole(&bytes[1..]))
     }
 }
 
 /// Implements [`Codec`](crate::replicated::Codec) with JSON for types that implement `Serialize` and `Deserialize`. The calling
 /// crate needs `serde_json`.
 ///
-/// A member ends at a command with a field that its type would ignore, unless that is `null`. To retire a field, leave it in the type
-/// as an `Option` with `#[serde(skip_serializing_if = "Option::is_none")]`, and write `None`: the log still has commands with it.
+/// A write is refused if its command would come back as another value, as an infinite number does. If the service declares no
+/// [versions](crate::replicated::Application::service_version), a member ends at a new command with a field that its type would ignore,
+/// unless that is `null`.
 #[macro_export]
 macro_rules! json_codec {
     ($($type:ty),+ $(,)?) => {$(
@@ -119,13 +118,47 @@ macro_rules! json_codec {
                 ::serde_json::from_slice(bytes).map_err(::std::io::Error::other)
             }
 
-            fn seal_command(bytes: &[u8]) -> ::std::io::Result<&'static [u8]> {
-                $crate::replicated::json::seal::<Self>(bytes)
+            fn seal(&self, bytes: &[u8], wants_seal: bool) -> ::std::io::Result<&'static [u8]> {
+                $crate::replicated::json::seal(self, bytes, wants_seal)
             }
 
-            fn decode_command(bytes: &[u8]) -> ::std::io::Result<Self> {
-                $crate::replicated::json::decode_whole(bytes)
+            fn check_whole(&self, bytes: &[u8]) -> ::std::io::Result<()> {
+                $crate::replicated::json::check_whole(self, bytes, |bytes| {
+                    ::serde_json::from_slice::<::serde_json::Value>(bytes).ok()
+                })
             }
         }
     )+};
+}
+
+/// Writes `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into the state's
+/// `impl Application`, with the name of the type. The calling crate needs `serde_json`.
+///
+/// The digest is the same in every process and release. It ignores the order of a `HashMap` or `HashSet`, and fields that are zero,
+/// empty or `None`. So a later build can add such a field, with `#[serde(default)]`. A field with `#[serde(skip)]` is neither saved
+/// nor checked.
+#[macro_export]
+macro_rules! json_state {
+    ($type:ty) => {
+        fn save(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
+            let mut into = ::std::io::BufWriter::new(into);
+            ::serde_json::to_writer(&mut into, self)?;
+            ::std::io::Write::flush(&mut into)
+        }
+
+        fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
+            *self = ::serde_json::from_reader(::std::io::BufReader::new(from))?;
+            ::std::result::Result::Ok(())
+        }
+
+        fn state_digest(&self) -> ::std::option::Option<&dyn $crate::replicated::StateDigest> {
+            #[allow(non_local_definitions, reason = "the macro stands inside another impl")]
+            impl $crate::replicated::StateDigest for $type {
+                fn digest(&self) -> $crate::replicated::StoreResult<u64> {
+                    $crate::replicated::json::digest(self)
+                }
+            }
+            ::std::option::Option::Some(self)
+        }
+    };
 }

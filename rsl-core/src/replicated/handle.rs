@@ -21,7 +21,7 @@ use super::{
     Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
-use crate::node::replicated::{Admission, Kind};
+use crate::node::replicated::{Admission, Kind, Objects};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::types::{Decree, MemberId, MemberSet};
 
@@ -136,7 +136,7 @@ fn within<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
 
 impl<A: Application> Replicated<A> {
     /// Restores the state from the directory and joins the set. `create` makes an application without any state; it is called
-    /// again when the replica loads a checkpoint.
+    /// again when the replica loads a checkpoint, and when it proves one that it has saved.
     ///
     /// # Errors
     /// When the settings are invalid, the directory cannot be used, or the ports are taken.
@@ -145,8 +145,9 @@ impl<A: Application> Replicated<A> {
         create: impl Fn() -> A + Send + Sync + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let memory = settings.stream_memory;
+        let objects = if size_of_val(&create) == 0 { Objects::Separate } else { Objects::MayShare };
         Replicated::launch(settings, move || {
-            Machine::new(create(), Some(Box::new(move || Typed(create()))), memory)
+            Machine::new(create(), Some((Box::new(move || Typed(create())), objects)), memory)
         })
         .await
     }

@@ -1,120 +1,125 @@
-//! Finds the fields of a command in JSON that its type would drop, for [`json_codec!`](crate::json_codec) [V7-53].
+//! What [`json_codec!`](crate::json_codec) and [`json_state!`](crate::json_state) check and compute [V7-53] [V7-60].
 //!
-//! `serde` does not tell what it ignores, least of all in a flattened or tagged type. So the command is encoded again. A field that is
-//! missing then may still have been read, under an alias for instance. It is dropped only if no other value in its place makes a
-//! difference.
+//! Nothing here names `serde_json`: a program that loads that crate gets its comparisons and sums, and type inference changes. The
+//! macros pass in what they need of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
 use std::io;
+use std::mem::discriminant;
 
-use serde_json::value::RawValue;
+use serde::Serialize;
 
-use super::Codec;
+use super::print::{Printer, key};
+use super::{Codec, StoreResult};
 
-/// Ends a command that has to be read whole. To JSON it is white space. A command without it was written by an earlier release, and
-/// its service may have dropped fields since.
+/// Ends a command that has to be read whole. To JSON it is white space.
 const SEAL: &[u8] = b" ";
-/// Hardly a type takes all of these, and is then encoded in the same way.
-const OTHER_VALUES: [&str; 3] = ["true", "\"\"", "[{}]"];
-/// `serde_json` reads nothing deeper.
-const DEEPEST: usize = 128;
-/// No more different fields are tried in one command. Only the keys of a map under an alias or in a retired field get that many.
-const MOST_TRIES: usize = 256;
 
-type Fields<'a> = BTreeMap<String, &'a RawValue>;
+/// Reads any JSON.
+pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 
-/// What follows a new command in the log. A type that drops a field of its own gets no seal, because no member could apply it.
+/// The digest of a state.
 ///
 /// # Errors
-/// When the command cannot be read.
-pub fn seal<C: Codec>(bytes: &[u8]) -> io::Result<&'static [u8]> {
-    Ok(if dropped_field(bytes, &C::decode(bytes)?).is_some() { b"" } else { SEAL })
+/// When its `Serialize` fails.
+pub fn digest(state: &impl Serialize) -> StoreResult<u64> {
+    Ok(state.serialize(Printer::Digest)?.hash)
 }
 
-/// Reads a command of the log.
+/// Checks that the bytes of a new command give its value back. Returns what follows them in the log. `wants_seal`: the service declares
+/// no versions, so nothing else keeps the command from a build that would drop a part of it.
 ///
 /// # Errors
-/// When it cannot be read, or not as a whole.
-pub fn decode_whole<C: Codec>(bytes: &[u8]) -> io::Result<C> {
-    let command = C::decode(bytes)?;
-    match bytes.strip_suffix(SEAL).and_then(|bytes| dropped_field(bytes, &command)) {
-        Some(name) => Err(io::Error::other(format!("this version does not know its field {name:?}"))),
-        None => Ok(command),
+/// When they do not.
+pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
+    let copy = C::decode(bytes)?;
+    let print = |value: &C, printer: Printer<'_>| value.serialize(printer).map_err(io::Error::other);
+    let written = print(command, Printer::Whole)?;
+    if discriminant(command) == discriminant(&copy) {
+        if written.hash == print(&copy, Printer::Whole)?.hash {
+            return Ok(if wants_seal { SEAL } else { b"" });
+        }
+        // A field that the type does not read on purpose comes back as its default. No member could read such a command whole.
+        let blanks = RefCell::default();
+        print(&copy, Printer::NotingBlanks(&blanks))?;
+        let without = Printer::Without(&blanks.borrow());
+        if !written.is_lost && print(command, without)?.hash == print(&copy, without)?.hash {
+            return Ok(b"");
+        }
     }
+    Err(io::Error::other(if written.is_lost {
+        "JSON has `null` for a part of it, such as an infinite number or `Some(None)`, so it would come back as another value"
+    } else {
+        "it would come back from JSON as another value, for instance as another variant of an untagged enum"
+    }))
 }
 
-fn encoded(command: &impl Codec, capacity: usize) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(capacity);
-    command.encode(&mut bytes).ok().map(|()| bytes)
-}
-
-fn dropped_field<C: Codec>(bytes: &[u8], command: &C) -> Option<String> {
-    // A variant that is only read any more has no encoded form. All its fields count as missing then.
-    let again = encoded(command, bytes.len());
-    if again.as_deref() == Some(bytes) {
-        return None;
+/// Fails if a sealed command of the log has a field that was dropped when it was decoded.
+///
+/// # Errors
+/// Names that field.
+pub fn check_whole<C: Codec, Value: Serialize>(
+    command: &C,
+    bytes: &[u8],
+    parse: Parse<Value>,
+) -> io::Result<()> {
+    let Some(bytes) = bytes.strip_suffix(SEAL) else { return Ok(()) };
+    let mut again = Vec::with_capacity(bytes.len());
+    // A variant that is only read any more has no encoded form.
+    if command.encode(&mut again).is_err() || again == bytes {
+        return Ok(());
     }
-    let makes_no_difference = |value: &RawValue, other: &str| {
-        let start = value.get().as_ptr().addr() - bytes.as_ptr().addr();
-        let changed = [&bytes[..start], other.as_bytes(), &bytes[start + value.get().len()..]].concat();
-        // The order in which a map is written may differ from value to value, but the length does not.
-        C::decode(&changed).is_ok_and(|changed| {
-            encoded(&changed, 0).map(|bytes| bytes.len()) == again.as_ref().map(Vec::len)
-        })
+    let scalars = |bytes| {
+        let all = RefCell::default();
+        parse(bytes)?.serialize(Printer::Scalars(&all, 0)).ok().map(|_| all.into_inner())
     };
-    let is_ignored = |value: &RawValue| OTHER_VALUES.iter().all(|other| makes_no_difference(value, other));
-    let kept = again.as_deref().and_then(|again| serde_json::from_slice(again).ok());
-    Search { is_ignored: &is_ignored, tried: BTreeSet::new() }.find(
-        serde_json::from_slice(bytes).ok()?,
-        kept,
-        0,
-    )
-}
-
-struct Search<'a> {
-    is_ignored: &'a dyn Fn(&RawValue) -> bool,
-    /// The missing fields that have proved to be read, each with the names beside it. A long list repeats them, and a try costs as
-    /// much as the whole command.
-    tried: BTreeSet<(String, Vec<String>)>,
-}
-
-impl Search<'_> {
-    /// A field in `value` that is ignored. `kept` is what has become of the value.
-    fn find(&mut self, value: &RawValue, kept: Option<&RawValue>, depth: usize) -> Option<String> {
-        if depth > DEEPEST || kept.is_some_and(|kept| kept.get() == value.get()) {
-            return None;
-        }
-        let kept = kept.map_or("", RawValue::get);
-        if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(value.get()) {
-            let kept: Vec<&RawValue> = serde_json::from_str(kept).unwrap_or_default();
-            return items
-                .iter()
-                .enumerate()
-                .find_map(|(place, item)| self.find(item, kept.get(place).copied(), depth + 1));
-        }
-        let (fields, kept): (Fields<'_>, Fields<'_>) =
-            (serde_json::from_str(value.get()).ok()?, serde_json::from_str(kept).unwrap_or_default());
-        // The keys of a map are no names of fields, and there may be very many.
-        let beside: Vec<String> = fields.keys().take(64).cloned().collect();
-        fields.iter().find_map(|(name, field)| {
-            let is_missing = !kept.contains_key(name) && field.get() != "null";
-            let is_new = is_missing
-                && self.tried.len() < MOST_TRIES
-                && self.tried.insert((name.clone(), beside.clone()));
-            if is_new && (self.is_ignored)(field) {
-                Some(name.clone())
-            } else {
-                self.find(field, kept.get(name).copied(), depth + 1)
-            }
-        })
+    let Some((written, kept)) = scalars(bytes).zip(scalars(&again)) else { return Ok(()) };
+    let lost = lost_keys(&written, &kept);
+    if lost.is_empty() {
+        return Ok(());
     }
+    // A field that is read and never written is missing too. Unlike a dropped one, it refuses a value that fits no type.
+    let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
+    let (mut spoiled, mut name) = (Vec::new(), None);
+    for (piece, text) in pieces(bytes) {
+        spoiled.extend_from_slice(piece);
+        let Some(text) = text.filter(|text| lost.contains(&key(text))) else { continue };
+        name.get_or_insert(text);
+        if !kept.contains(&key(text)) {
+            spoiled.extend_from_slice(br#"[[{}],0],"\u0000":"#);
+        }
+    }
+    if C::decode(&spoiled).is_err() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("this version does not know its field {:?}", name.unwrap_or_default())))
+}
+
+/// The keys of the scalars that are gone. One that has a new key, or whose key has a new value, was read.
+fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
+    let mut surplus: HashMap<(u64, u64), i64> = HashMap::new();
+    written.iter().for_each(|scalar| *surplus.entry(*scalar).or_default() -= 1);
+    kept.iter().for_each(|scalar| *surplus.entry(*scalar).or_default() += 1);
+    let (new_keys, new_values): (HashSet<u64>, HashSet<u64>) =
+        surplus.iter().filter(|(_, count)| **count > 0).map(|(scalar, _)| *scalar).unzip();
+    let gone = surplus.into_iter().filter(|(_, count)| *count < 0).map(|(scalar, _)| scalar);
+    gone.filter(|(key, value)| !new_keys.contains(key) && !new_values.contains(value))
+        .map(|(key, _)| key)
+        .collect()
+}
+
+/// Cuts compact JSON after each `":`. Each piece comes with the text before that, which is a key unless it has an escape.
+fn pieces(bytes: &[u8]) -> impl Iterator<Item = (&[u8], Option<&str>)> {
+    bytes.split_inclusive(|byte| *byte == b':').map(|piece| {
+        let text = piece.strip_suffix(b"\":").and_then(|rest| rest.rsplit(|byte| *byte == b'"').next());
+        (piece, text.and_then(|text| str::from_utf8(text).ok()))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
-
-    use serde::{Deserialize, Serialize};
+    use serde::Deserialize;
 
     use super::*;
 
@@ -139,17 +144,34 @@ mod tests {
         Card { number: u64 },
     }
 
-    #[derive(Serialize, Deserialize)]
-    struct Computed {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sample {
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
         hint: Option<u8>,
+        limit: Option<f64>,
+        nested: Option<Option<u8>>,
+        names: HashSet<String>,
+        steps: Vec<Step>,
     }
 
-    crate::json_codec!(Pay, Computed);
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Step {
+        Delete { key: u8 },
+        Put { key: u8, value: u8 },
+    }
 
-    fn dropped(json: &str) -> Option<String> {
-        let error = Pay::decode_command(format!("{json} ").as_bytes()).err()?.to_string();
+    crate::json_codec!(Pay, Sample);
+
+    fn dropped<C: Codec>(json: &str) -> Option<String> {
+        let error = C::decode(json.as_bytes()).unwrap().check_whole(json.as_bytes()).err()?.to_string();
         Some(error.strip_prefix("this version does not know its field ").expect(&error).replace('"', ""))
+    }
+
+    fn sealed(command: &impl Codec, wants_seal: bool) -> Option<&'static [u8]> {
+        let mut bytes = Vec::new();
+        command.encode(&mut bytes).unwrap();
+        command.seal(&bytes, wants_seal).ok()
     }
 
     /// [V7-53]
@@ -163,22 +185,47 @@ mod tests {
             ),
             (r#"{"by":{"a":{"kind":"Cash"},"b":{"kind":"Cash"},"c":{"number":1,"kind":"Card"}}}"#, None),
             (r#"{"sum":340282366920938463463374607431768211455,"tip":0}"#, Some("tip")),
-            (r#"{"parts":[{"fee":1},{"fee":1,"tip":false}]}"#, Some("tip")),
+            (r#"{"amount":1,"parts":[{"amount":2},{"amount":3,"tip":false}]}"#, Some("tip")),
             (
                 r#"{"by":{"a":{"kind":"Cash"},"b":{"kind":"Cash","currency":"x"},"c":{"kind":"Cash"}}}"#,
                 Some("currency"),
             ),
+            (r#"{"by":{"a":{"kind":"Cash","number":2},"b":{"kind":"Card","number":1}}}"#, Some("number")),
         ] {
-            assert_eq!(dropped(json).as_deref(), field, "{json}");
-            Pay::decode_command(json.as_bytes()).expect("a command of an earlier release is read as ever");
+            assert_eq!(dropped::<Pay>(&format!("{json} ")).as_deref(), field, "{json}");
+            assert_eq!(dropped::<Pay>(json), None, "a command without a seal is read as ever");
         }
+        assert_eq!(dropped::<Option<Pay>>("\x01{\"tip\":1} ").as_deref(), Some("tip"));
     }
 
+    /// [V7-60]
     #[test]
-    fn a_type_that_drops_a_field_of_its_own_still_works() {
-        assert_eq!(Pay::seal_command(br#"{"amount":1,"by":{}}"#).unwrap(), SEAL);
-        assert_eq!(Option::<Pay>::seal_command(b"\x01{}").unwrap(), SEAL);
-        Option::<Pay>::decode_command(b"\x01{\"tip\":1} ").unwrap_err();
-        assert_eq!(Computed::seal_command(br#"{"hint":1}"#).unwrap(), b"");
+    fn a_command_has_to_come_back_as_it_was_written() {
+        let names = (0..50).map(|number| number.to_string()).collect();
+        let sound = Sample {
+            limit: Some(0.1 + 0.2),
+            names,
+            steps: vec![Step::Delete { key: 1 }],
+            ..Sample::default()
+        };
+        assert_eq!([sealed(&sound, true), sealed(&sound, false)], [Some(SEAL), Some(b"")]);
+        assert_eq!(sealed(&Some(sound), true), Some(SEAL));
+        assert_eq!(sealed(&Sample { hint: Some(1), ..Sample::default() }, true), Some(&b""[..]));
+        for changed in [
+            Sample { limit: Some(f64::INFINITY), ..Sample::default() },
+            Sample { nested: Some(None), ..Sample::default() },
+            Sample { steps: vec![Step::Put { key: 1, value: 0 }], ..Sample::default() },
+        ] {
+            assert_eq!(sealed(&changed, false), None);
+        }
+        let mut random = crate::engine::Prng::new(1);
+        for limit in
+            (0..10_000).map(|_| f64::from_bits(random.next_u64())).filter(|number| number.is_finite())
+        {
+            assert!(
+                sealed(&Sample { limit: Some(limit), ..Sample::default() }, false).is_some(),
+                "{limit:e}"
+            );
+        }
     }
 }

@@ -13,8 +13,10 @@ use super::calls::Calls;
 use super::state::Typed;
 use super::turnstile::Turnstile;
 use super::{Progress, Replicable, WriteError};
-use crate::node::ServiceState;
-use crate::node::replicated::{Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Term};
+use crate::node::replicated::{
+    Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Objects, Term,
+};
+use crate::node::{Proof, ServiceState};
 use crate::replica::{
     Cookie, Execution, Refused, Replica, SaveAnswer, Snapshot, StateMachine, StateReader, StoredPosition,
 };
@@ -61,9 +63,15 @@ pub(super) struct Machine<A: Replicable> {
 }
 
 impl<A: Replicable> Machine<A> {
-    pub(super) fn new(application: A, create: Option<Create<Typed<A>>>, stream_memory: usize) -> Machine<A> {
+    pub(super) fn new(
+        application: A,
+        create: Option<(Create<Typed<A>>, Objects)>,
+        stream_memory: usize,
+    ) -> Machine<A> {
         let calls = Arc::new(Calls::default());
-        let core = Core::new(Typed(application), create, stream_memory);
+        let (create, objects) = create.unzip();
+        let core =
+            Core::new(Typed(application), create, stream_memory).with_objects(objects.unwrap_or_default());
         Machine {
             alarm: core.keeps_time().then(Arc::default),
             core,
@@ -288,6 +296,10 @@ impl<A: Replicable> StateMachine for Machine<A> {
 
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         self.core.snapshot()
+    }
+
+    fn checkpoint_proof(&self) -> Option<Proof> {
+        self.core.proof()
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {

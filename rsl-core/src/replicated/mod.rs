@@ -44,6 +44,7 @@
 //! |---|---|
 //! | write at any member | [`Replicated::write_anywhere`] |
 //! | write many commands at once | [`Replicated::write_many`] |
+//! | get `save`, `load` and a digest from `serde` | [`json_state!`](crate::json_state) |
 //! | keep the state in a database | [`DiskApplication`] |
 //! | save checkpoints without a pause | [`Application::snapshot`] |
 //! | let something expire | [`Timed`], [`DiskApplication::alarm`] |
@@ -85,6 +86,7 @@ mod machine;
 mod many;
 mod named;
 mod on_disk;
+mod print;
 #[cfg(feature = "testing")]
 pub(crate) mod probe;
 mod reads;

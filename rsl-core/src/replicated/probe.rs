@@ -153,6 +153,11 @@ impl<A: Replicable> Standalone<A> {
         read(&self.core.state().application().0)
     }
 
+    /// `None` if the application gives none.
+    pub(crate) fn digest(&self) -> Option<u64> {
+        self.read(|application| application.as_digest()?.digest().ok())
+    }
+
     pub(crate) fn keeps_time(&self) -> bool {
         self.core.keeps_time()
     }

@@ -22,9 +22,18 @@ pub(super) fn wall_time() -> Time {
 
 /// All replicas have to apply the same commands, so one that cannot read a command ends.
 pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
-    C::decode_command(command).unwrap_or_else(|error| {
-        panic!("a command that another version of the service has written cannot be read: {error}")
-    })
+    C::decode(command).unwrap_or_else(|error| unreadable(&error))
+}
+
+/// The same for a command that must not lose a field [V7-53].
+pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
+    let command: C = decode(bytes);
+    command.check_whole(bytes).unwrap_or_else(|error| unreadable(&error));
+    command
+}
+
+fn unreadable(error: &io::Error) -> ! {
+    panic!("a command that another version of the service has written cannot be read: {error}")
 }
 
 /// Takes the bytes of a request, and refuses those beyond its limit before they need memory.
@@ -49,7 +58,13 @@ pub(super) fn too_large() -> io::Error {
 }
 
 /// The bytes of a request, of which there may be `limit`. A command that cannot be read again would end every replica, so it is refused.
-pub(super) fn encode<C: Codec>(kind: Kind, time: Option<Time>, command: &C, limit: u64) -> io::Result<Bytes> {
+pub(super) fn encode<C: Codec>(
+    kind: Kind,
+    time: Option<Time>,
+    command: &C,
+    limit: u64,
+    wants_seal: bool,
+) -> io::Result<Bytes> {
     // The codec is the user's code, and may panic or write a command itself. A destructor may write when its thread has no space any more.
     let mut space = SPACE.try_with(Cell::take).unwrap_or_default();
     if space.capacity() < PIECE / 64 {
@@ -58,7 +73,7 @@ pub(super) fn encode<C: Codec>(kind: Kind, time: Option<Time>, command: &C, limi
     kind.write_head(time, &mut space);
     let head = space.len();
     command.encode(&mut Limited(&mut space, limit))?;
-    let seal = C::seal_command(&space[head..])?;
+    let seal = command.seal(&space[head..], wants_seal)?;
     space.extend_from_slice(seal);
     let request = space.split().freeze();
     if request.len() <= PIECE {
@@ -78,7 +93,7 @@ mod tests {
         struct Writer(mpsc::Sender<Bytes>);
         impl Drop for Writer {
             fn drop(&mut self) {
-                self.0.send(encode(Kind::Command, None, &7, 100).unwrap()).unwrap();
+                self.0.send(encode(Kind::Command, None, &7, 100, false).unwrap()).unwrap();
             }
         }
         thread_local!(static LAST: Cell<Option<Writer>> = const { Cell::new(None) });

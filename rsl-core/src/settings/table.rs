@@ -196,6 +196,13 @@ settings! {
         /// difference is harmless if equal answers were merely encoded differently. If a member's state digest differs from that of the
         /// majority, the member stops regardless of this setting.
         stop_if_answers_differ: bool = "off", by bool;
+        /// Before a checkpoint of a `Replicated` state in memory counts, the member loads it into a fresh object and compares the digests.
+        /// Meanwhile the process holds the state twice. With `off`, a `save` or `load` that loses data can cost you the logs that still
+        /// had that data.
+        prove_checkpoints: bool = "on", by bool;
+        /// A build of a `Replicated` service must reproduce the digests that earlier builds have put into the log. If you have changed the
+        /// digest on purpose, set this to the version of the service that made the change. The digests of lower versions are then ignored.
+        digest_since_version: u32 = "0", by u32;
         /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;
         /// After copying a checkpoint or transferring leadership, a replica has to restart. With this setting, the replica restarts inside

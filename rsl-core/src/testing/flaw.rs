@@ -40,6 +40,9 @@ pub enum Flaw {
     /// A crash loses what preceded a `sync`.
     #[error("`sync` is not durable: {0}")]
     SyncNotDurable(String),
+    /// This build makes something else of a checkpoint or a log than the build that has recorded them.
+    #[error("this build reads the history differently: {0}")]
+    HistoryDiffers(String),
 }
 
 impl Flaw {
@@ -56,7 +59,8 @@ impl Flaw {
         | Flaw::AlarmLost(text)
         | Flaw::NotesNotStored(text)
         | Flaw::NotAtomic(text)
-        | Flaw::SyncNotDurable(text)) = &mut self;
+        | Flaw::SyncNotDurable(text)
+        | Flaw::HistoryDiffers(text)) = &mut self;
         *text = format!("{circumstances}, {text}");
         self
     }

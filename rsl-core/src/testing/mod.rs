@@ -125,13 +125,13 @@ impl<A: Replicable> TestSet<A> {
     pub async fn start_any(
         count: u8,
         open: impl Fn(&Path) -> A + Clone + Send + Sync + 'static,
-        note: Option<ReadNote<A>>,
+        (note, objects): (Option<ReadNote<A>>, bindings::Objects),
         adjust: impl Fn(Settings) -> Settings + Send + Sync + 'static,
     ) -> TestSet<A> {
         let again = open.clone();
         let start: Start<A> = Box::new(move |settings, path| {
             let (open, own) = (again.clone(), path.to_owned());
-            let create = note.is_none().then(|| Arc::new(move || open(&own)) as _);
+            let create = note.is_none().then(|| (Arc::new(move || open(&own)) as _, objects));
             Box::pin(bindings::start(adjust(settings), again(path), create))
         });
         TestSet::found(count, Arc::new(open), note, start).await

@@ -1,6 +1,7 @@
 //! Checks an application's contract, and runs it through random faults.
 
 use std::fmt::Debug;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::contract::{self, Origin};
@@ -20,11 +21,11 @@ impl<A: Replicable> TestSet<A> {
     /// checkpoints and lost disks between them. The seed decides the commands and the faults, but not the timing. All members run
     /// afterwards.
     ///
-    /// A test sees only what its commands reach, and what `view` or an answer shows. Beyond that:
+    /// A test sees only what its commands reach, and what `view`, the digest or an answer shows. Beyond that:
     ///
     /// | flaw | the check | it does not see |
     /// |---|---|---|
-    /// | [`NotDeterministic`](Flaw::NotDeterministic), [`AnswersDiffer`](Flaw::AnswersDiffer) | repeats the batches at once, with `sync` and `save` between them, and a second later. In an unused set, the machine's clock also passes the first `alarm` between two runs | a clock in minutes; what differs only between machines; answers whose encoding varies by itself |
+    /// | [`NotDeterministic`](Flaw::NotDeterministic), [`AnswersDiffer`](Flaw::AnswersDiffer) | repeats the batches at once, with `sync` and `save` between them, and a second later. In an unused set, the machine's clock also passes the first `alarm` between two runs | a clock in minutes; what differs only between processes, for which there is [`check_history`](Self::check_history); answers whose encoding varies by itself |
     /// | [`ApplyFails`](Flaw::ApplyFails) | looks for an error or a panic | |
     /// | [`LoadDiffers`](Flaw::LoadDiffers) | loads into a new application, or opens the store again, and continues there | what needs a large state |
     /// | [`LoadKeepsOldState`](Flaw::LoadKeepsOldState), [`LoadChangesNotes`](Flaw::LoadChangesNotes) | loads into a used store, also after a crash in a load | |
@@ -89,6 +90,47 @@ impl<A: Replicable> TestSet<A> {
             }
         }
         Ok(())
+    }
+
+    /// Writes a file for [`check_history`](Self::check_history), to be kept with the tests: about 70 commands after the present state,
+    /// with their answers, digests and some checkpoints. The set itself does not get the commands.
+    ///
+    /// # Errors
+    /// When the application fails.
+    ///
+    /// # Panics
+    /// When the file cannot be written.
+    pub async fn record_history(
+        &self,
+        file: impl AsRef<Path>,
+        seed: u64,
+        mut command: impl FnMut(u64) -> A::Command,
+    ) -> Result<(), Flaw> {
+        let (mut random, file) = (Prng::new(seed), file.as_ref());
+        let commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
+        let bytes = contract::record_history(&self.origin().await?, &commands)?;
+        std::fs::write(file, bytes)
+            .unwrap_or_else(|error| panic!("{} cannot be written: {error}", file.display()));
+        Ok(())
+    }
+
+    /// Checks that this build, in this process, loads the checkpoints and replays the commands of
+    /// [`record_history`](Self::record_history) with the same digests. Without a digest it compares the answers.
+    ///
+    /// # Errors
+    /// [`Flaw::HistoryDiffers`] names the first difference.
+    ///
+    /// # Panics
+    /// When the file cannot be read, or is damaged.
+    pub fn check_history(&self, file: impl AsRef<Path>) -> Result<(), Flaw> {
+        let origin = Origin {
+            open: Arc::clone(&self.open),
+            note: self.note,
+            parent: self.directory.path().to_owned(),
+            saved: None,
+        };
+        let checked = std::fs::read(&file).and_then(|bytes| contract::check_history(&origin, &bytes));
+        checked.unwrap_or_else(|error| panic!("{} cannot be read: {error}", file.as_ref().display()))
     }
 
     /// The commands may rely on what the test has written before, such as a table.

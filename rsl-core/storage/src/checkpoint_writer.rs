@@ -253,6 +253,31 @@ impl TemporaryCheckpoint<'_> {
     }
 }
 
+/// A complete checkpoint in `Temp`, which another thread may read and publish. If it is dropped, the next start deletes it [STOR-3].
+pub struct UnpublishedCheckpoint {
+    path: PathBuf,
+    file: Arc<dyn DiskFile>,
+    decree: Decree,
+    promised: Ballot,
+}
+
+impl UnpublishedCheckpoint {
+    /// Publishes it like [`CheckpointWriter::finish`] if `check` accepts its state, and deletes it otherwise.
+    ///
+    /// # Errors
+    /// The same, and that of `check`.
+    pub fn publish(
+        self,
+        directory: &Directory,
+        check: impl FnOnce(&mut CheckpointReader) -> io::Result<()>,
+    ) -> Result<CheckpointInfo, PublishError> {
+        let UnpublishedCheckpoint { path, file, decree, promised } = self;
+        let scratch = Scratch { directory, path, file, unsynced: 0, is_resumable: false, stays: false };
+        check(&mut CheckpointReader::new(Arc::clone(&scratch.file))?)?;
+        scratch.publish(decree, promised)
+    }
+}
+
 /// Bytes of a raw body that are buffered before a write.
 const RAW_BUFFER: u64 = 1024 * 1024;
 
@@ -318,6 +343,21 @@ impl<'a> CheckpointWriter<'a> {
     pub fn finish(mut self) -> Result<CheckpointInfo, PublishError> {
         self.complete()?;
         self.scratch.publish(self.header.executed, self.promised)
+    }
+
+    /// Completes the file, and leaves the rest of [`finish`](Self::finish) for later.
+    ///
+    /// # Errors
+    /// When that or an earlier write fails.
+    pub fn finish_later(mut self) -> Result<UnpublishedCheckpoint, PublishError> {
+        self.complete()?;
+        self.scratch.stays = true;
+        Ok(UnpublishedCheckpoint {
+            path: self.scratch.path.clone(),
+            file: Arc::clone(&self.scratch.file),
+            decree: self.header.executed,
+            promised: self.promised,
+        })
     }
 
     /// Completes the file, and leaves it in `Temp` to be read once.

@@ -12,8 +12,8 @@ use rsl_core::node::replicated::Store;
 use rsl_core::replicated::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest, StoreResult, bindings};
 use smallvec::SmallVec;
 
-use super::callback::{Inside, Opaque, checked, reading, writing, written};
-use super::{rsl_application, rsl_command, rsl_note};
+use super::callback::{IS_TRUSTED, Inside, Opaque, checked, reading, writing, written};
+use super::{RSL_STATES_MAY_SHARE, RSL_STATES_SEPARATE, rsl_application, rsl_command, rsl_note};
 use crate::guard::Fail;
 use crate::paths::c_path;
 
@@ -84,12 +84,23 @@ impl Table {
         ];
         match missing.into_iter().find(|(_, is_missing)| *is_missing) {
             Some((name, _)) => Err(Fail::argument(format!("application: the callback {name} is missing"))),
+            None if has.states > RSL_STATES_SEPARATE => {
+                Err(Fail::argument("application: states is no RSL_STATES code"))
+            }
             None => Ok(table),
         }
     }
 
     pub(super) const fn is_on_disk(&self) -> bool {
         self.application.commit.is_some()
+    }
+
+    pub(super) const fn objects(&self) -> bindings::Objects {
+        match self.application.states {
+            RSL_STATES_MAY_SHARE => bindings::Objects::MayShare,
+            RSL_STATES_SEPARATE => bindings::Objects::Separate,
+            _ => bindings::Objects::OneAtATime,
+        }
     }
 
     /// `store` counts only for a state on disk.
@@ -169,7 +180,7 @@ impl Codec for Command {
     }
 
     /// Only the wrapper can tell whether the bytes can be read.
-    fn seal_command(_: &[u8]) -> io::Result<&'static [u8]> {
+    fn seal(&self, _: &[u8], _: bool) -> io::Result<&'static [u8]> {
         Ok(&[])
     }
 }
@@ -257,6 +268,7 @@ impl Replicable for Foreign {
         let transaction = Transaction(self);
         call!(self, use_version, version)?;
         call!(self, advance, time_us)?;
+        IS_TRUSTED.set(bindings::is_trusted(&batch));
         let notes = bindings::run(batch, |bytes, position| {
             let command =
                 rsl_command { bytes: bytes.as_ptr(), len: bytes.len(), position: position.into(), time_us };

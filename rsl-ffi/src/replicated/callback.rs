@@ -22,6 +22,7 @@ pub(super) enum Inside {
 thread_local! {
     static INSIDE: Cell<Inside> = const { Cell::new(Inside::Nothing) };
     static FAILURE: Cell<Option<String>> = const { Cell::new(None) };
+    pub(super) static IS_TRUSTED: Cell<bool> = const { Cell::new(false) };
 }
 
 impl Inside {
@@ -91,6 +92,13 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
         Ok(())
     });
     RSL_E_CALLBACK
+}
+
+/// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if this member has applied
+/// it before, or if the service declares versions. Since ABI 1.15.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_command_is_trusted() -> i32 {
+    IS_TRUSTED.get().into()
 }
 
 /// Takes the bytes that a callback writes. It is valid until that returns, for one thread at a time.

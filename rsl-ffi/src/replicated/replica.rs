@@ -69,7 +69,8 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let store = if table.is_on_disk() { named.make_store().map_err(failed)? } else { PathBuf::new() };
     let (caller, first, again) = (Caller::start(table)?, table.create(&store), Arc::clone(table));
     first.state().map_err(failed)?;
-    let create = (!table.is_on_disk()).then(|| Arc::new(move || again.create(&store)) as _);
+    let create =
+        (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
     // This thread may be that of another replica's calls, where no runtime can be entered.
     let (sender, started) = mpsc::channel();
     caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });

@@ -1,6 +1,6 @@
 //! A whole set inside one test.
 
-use std::ffi::c_void;
+use std::ffi::{c_char, c_void};
 use std::io;
 use std::panic::resume_unwind;
 use std::path::Path;
@@ -114,13 +114,13 @@ pub unsafe extern "C" fn rsl_test_set_start(
             let members = u8::try_from(members).ok().filter(|members| (1..255).contains(members));
             let members = members.ok_or_else(|| Fail::argument("a test set has 1 to 254 members"))?;
             let (caller, log) = (Caller::start(&table)?, super::logs::open(&table));
-            let note = table.is_on_disk().then_some(Store::note as _);
+            let kind = (table.is_on_disk().then_some(Store::note as _), table.objects());
             let open = move |store: &Path| {
                 let created = table.create(store);
                 or_fail(created.state());
                 created
             };
-            let start = TestSet::start_any(members, open, note, move |settings| bindings::with_log(adjust(settings), log));
+            let start = TestSet::start_any(members, open, kind, move |settings| bindings::with_log(adjust(settings), log));
             let set = RwLock::new(caller.runtime().block_on(start));
             let set = rsl_test_set { set, slots: (0..members).map(|_| Slot::default()).collect(), caller, released };
             drop(Emptied(&set));
@@ -287,13 +287,50 @@ pub unsafe extern "C" fn rsl_test_set_shake(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [set = borrow(set)] {
-        let (draw, view) = (draw.ok_or_else(|| Fail::argument("draw: is NULL"))?, viewer(view, ctx)?);
-        let command = |random| {
-            let mut required_version = 0;
-            // SAFETY: the application has given both for this call, and the pointers live during it.
-            let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
-            Command { bytes: or_fail(bytes).into(), required_version }
-        };
+        let (command, view) = (drawer(draw, ctx)?, viewer(view, ctx)?);
         set.change(None, async |set| set.shake(seed, faults, command, view).await)?.map_err(failed)
+    })
+}
+
+/// Writes a file for rsl_test_set_check_history, to be kept with the tests: about 70 commands after the present state, with their
+/// answers, digests and some checkpoints. It calls draw on this thread. Since ABI 1.15.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_record_history(
+    set: *const rsl_test_set,
+    file: *const c_char,
+    seed: u64,
+    draw: rsl_draw_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), file = path(file)] {
+        set.run(set.shared()?.record_history(file, seed, drawer(draw, ctx)?)).map_err(failed)
+    })
+}
+
+/// Checks that this build, in this process, loads the checkpoints and replays the commands of such a file with the same digests.
+/// Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_check_history(
+    set: *const rsl_test_set,
+    file: *const c_char,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), file = path(file)] {
+        set.shared()?.check_history(file).map_err(failed)
+    })
+}
+
+fn drawer(draw: rsl_draw_fn, ctx: *mut c_void) -> Result<impl FnMut(u64) -> Command, Fail> {
+    let draw = draw.ok_or_else(|| Fail::argument("draw: is NULL"))?;
+    Ok(move |random| {
+        let mut required_version = 0;
+        // SAFETY: the application has given both for this call, and the pointers live during it.
+        let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
+        Command { bytes: or_fail(bytes).into(), required_version }
     })
 }

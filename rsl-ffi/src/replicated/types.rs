@@ -46,6 +46,11 @@ pub const RSL_WRITE_ONCE: u32 = 1;
 /// Flag of a write: only a leader takes it, and it has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
 
+/// A second state may be made, loaded and destroyed to prove a checkpoint. Without snapshot, no command is applied meanwhile.
+pub const RSL_STATES_MAY_SHARE: u64 = 1;
+/// The same, and the states have nothing in common, so commands are always applied meanwhile.
+pub const RSL_STATES_SEPARATE: u64 = 2;
+
 /// Level of a log entry: details.
 pub const RSL_ENTRY_DEBUG: i32 = 1;
 /// Level of a log entry: the usual course.
@@ -182,6 +187,8 @@ pub struct rsl_application {
     pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
     /// Writes the note with this key, or nothing if there is none. No note is empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
+    /// An RSL_STATES code. With 0, checkpoints of a state in memory get no proof. Since ABI 1.15.
+    pub states: u64,
 }
 
 /// A write.

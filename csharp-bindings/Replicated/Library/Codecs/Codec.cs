@@ -2,6 +2,7 @@
 
 using System.Buffers;
 using System.Text.Json;
+using System.Text.Json.Serialization;
 using System.Text.Json.Serialization.Metadata;
 
 namespace Rsl;
@@ -22,14 +23,15 @@ public abstract class Codec<T>
     public abstract T Decode(ReadOnlySpan<byte> bytes);
 
     /// <summary>Writes a new command as it goes into the log. One that cannot be read again would end every member.</summary>
-    internal virtual void EncodeCommand(T command, ArrayBufferWriter<byte> into)
+    /// <remarks>With a seal, a member that would drop a part of it ends instead.</remarks>
+    internal virtual void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         int start = into.WrittenCount;
         Encode(command, into);
         Decode(into.WrittenSpan[start..]);
     }
 
-    /// <summary>Reads a command of the log.</summary>
+    /// <summary>Reads a command of the log that must not lose a field.</summary>
     internal virtual T DecodeCommand(ReadOnlySpan<byte> bytes) => Decode(bytes);
 
     /// <summary>Reads an answer that this build has written.</summary>
@@ -43,7 +45,9 @@ public static class Codec
     /// Returns the usual format of a type: a byte array as it is, a string as UTF-8, long and ulong as 8 bytes with the lowest first,
     /// the empty <see cref="ValueTuple"/> as no bytes, and anything else as <see cref="Json{T}(JsonSerializerOptions?)"/>.
     /// </summary>
-    public static Codec<T> Default<T>()
+    public static Codec<T> Default<T>() => Usual<T>(enumsByName: false);
+
+    internal static Codec<T> Usual<T>(bool enumsByName)
     {
         object? plain =
             typeof(T) == typeof(byte[]) ? new BytesCodec()
@@ -52,12 +56,12 @@ public static class Codec
             : typeof(T) == typeof(ulong) ? new NumberCodec<ulong>()
             : typeof(T) == typeof(ValueTuple) ? new NothingCodec()
             : null;
-        return (Codec<T>?)plain ?? Json<T>();
+        return (Codec<T>?)plain ?? Json<T>(enumsByName ? new() { Converters = { new JsonStringEnumConverter() } } : (JsonSerializerOptions?)null);
     }
 
     /// <summary>
-    /// Returns JSON, with the public properties and fields. A command that does not come back the same is refused at the write. A
-    /// member ends at a command with a field that it would ignore, unless that is null.
+    /// Returns JSON, with the public properties and fields. A command that does not come back the same is refused at the write. If
+    /// the service declares no versions, a member ends at a new command with a field that it would ignore, unless that is null.
     /// </summary>
     /// <param name="options">Names, converters and the like. They are copied.</param>
     public static Codec<T> Json<T>(JsonSerializerOptions? options = null) => new JsonCodec<T>(options ?? JsonSerializerOptions.Default);

@@ -18,6 +18,9 @@ internal sealed class JsonCodec<T> : Codec<T>
     /// <summary>It leaves out computed properties. A member with another clock or culture would take them for fields that it drops.</summary>
     private readonly JsonTypeInfo<T> ofLog;
 
+    /// <summary>It also reads enums by name, as a later build may write them.</summary>
+    private readonly Lazy<JsonTypeInfo<T>> withNames;
+
     internal JsonCodec(JsonSerializerOptions given)
     {
         IJsonTypeInfoResolver resolver = given.TypeInfoResolver ?? JsonSerializerOptions.Default.TypeInfoResolver!;
@@ -38,37 +41,46 @@ internal sealed class JsonCodec<T> : Codec<T>
         options.MakeReadOnly();
         strict.MakeReadOnly();
         type = (JsonTypeInfo<T>)options.GetTypeInfo(typeof(T));
+        withNames = new(() => (JsonTypeInfo<T>)new JsonSerializerOptions(options) { Converters = { new JsonStringEnumConverter() } }.GetTypeInfo(typeof(T)));
         ofNewCommands = (JsonTypeInfo<T>)strict.GetTypeInfo(typeof(T));
     }
 
-    /// <summary>Ends a command that has to be read whole. To JSON it is white space. Commands of earlier releases lack it.</summary>
+    /// <summary>Ends a command that has to be read whole. To JSON it is white space.</summary>
     private static ReadOnlySpan<byte> Seal => " "u8;
 
     public override void Encode(T value, IBufferWriter<byte> into) => into.Write(Encoded(value));
 
-    public override T Decode(ReadOnlySpan<byte> bytes) => JsonSerializer.Deserialize(bytes, type)!;
+    public override T Decode(ReadOnlySpan<byte> bytes)
+    {
+        try
+        {
+            return JsonSerializer.Deserialize(bytes, type)!;
+        }
+        catch (JsonException)
+        {
+            return JsonSerializer.Deserialize(bytes, withNames.Value)!;
+        }
+    }
 
-    internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into)
+    internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         DecodeSame(JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands));
         into.Write(JsonSerializer.SerializeToUtf8Bytes(command, ofLog));
-        into.Write(Seal);
+        into.Write(wantsSeal ? Seal : []);
     }
 
     internal override T DecodeCommand(ReadOnlySpan<byte> bytes)
     {
         T command = Decode(bytes);
-        if (!bytes.EndsWith(Seal))
+        if (!bytes.EndsWith(Seal) || EncodedOrNull(command) is not byte[] again || bytes[..^Seal.Length].SequenceEqual(again))
         {
             return command;
         }
-        bytes = bytes[..^Seal.Length];
-        byte[]? again = EncodedOrNull(command);
-        if (!bytes.SequenceEqual(again) && DroppedFields.Find(bytes, again, changed => EncodedOrNull(Decode(changed))) is string name)
-        {
-            throw new JsonException($"This version does not know the field \"{name}\" of the command.");
-        }
-        return command;
+        // A field that is read and never written is missing too. Unlike a dropped one, it refuses a value that fits no type.
+        HashSet<string> lost = JsonScalars.LostKeys(bytes, again, out HashSet<string> kept);
+        return lost.Count > 0 && CanDecode(JsonScalars.Spoil(bytes, [.. lost.Except(kept)]))
+            ? throw new JsonException($"This version does not know the field \"{lost.First()}\" of the command.")
+            : command;
     }
 
     internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeSame(bytes);
@@ -138,6 +150,19 @@ internal sealed class JsonCodec<T> : Codec<T>
             }
         }
         return "";
+    }
+
+    private bool CanDecode(byte[] bytes)
+    {
+        try
+        {
+            Decode(bytes);
+            return true;
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            return false;
+        }
     }
 
     private byte[] Encoded(T value) => JsonSerializer.SerializeToUtf8Bytes(value, type);

@@ -14,7 +14,7 @@ internal sealed class BytesCodec : Codec<byte[]>
     public override byte[] Decode(ReadOnlySpan<byte> bytes) => bytes.ToArray();
 
     // Any bytes can be read again, so the copy for that check is saved.
-    internal override void EncodeCommand(byte[] command, ArrayBufferWriter<byte> into) => Encode(command, into);
+    internal override void EncodeCommand(byte[] command, ArrayBufferWriter<byte> into, bool wantsSeal) => Encode(command, into);
 }
 
 internal sealed class StringCodec : Codec<string?>
@@ -74,11 +74,11 @@ internal sealed class OptionalCodec<TOptional, T>(Codec<T> inner, Func<TOptional
 
     public override TOptional Decode(ReadOnlySpan<byte> bytes) => HasValue(bytes) ? wrap(inner.Decode(bytes[1..])) : default!;
 
-    internal override void EncodeCommand(TOptional command, ArrayBufferWriter<byte> into)
+    internal override void EncodeCommand(TOptional command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         if (WriteTag(command, into))
         {
-            inner.EncodeCommand(unwrap(command), into);
+            inner.EncodeCommand(unwrap(command), into, wantsSeal);
         }
     }
 

@@ -19,7 +19,8 @@ public static class ReplicatedServices
 {
     /// <summary>Adds a member with a state in memory. <see cref="ReplicatedSettings.From"/> reads the configuration.</summary>
     public static IServiceCollection AddReplicated<TState>(this IServiceCollection services, IConfiguration configuration)
-        where TState : class, IReplicatedState, new() => services.AddReplicated(configuration, static _ => new TState());
+        where TState : class, IReplicatedState, new() =>
+        Add<TState>(services, configuration, static (_, settings) => Application.InMemory(static () => new TState(), settings, isSeparate: true));
 
     /// <summary>Adds a member whose state in memory comes from a factory, which must make a new and empty one each time.</summary>
     public static IServiceCollection AddReplicated<TState>(

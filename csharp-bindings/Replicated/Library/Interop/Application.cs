@@ -26,27 +26,36 @@ internal sealed partial class Application
 
     internal Binding Binding { get; }
 
+    /// <summary>The factory holds nothing that it could hand to two states.</summary>
+    internal bool HasSeparateStates { get; private set; }
+
     internal Exception? CreationFailure { get; set; }
 
     internal bool HasLogger => logger is not null;
 
     internal int LowestLevel => logger is null ? 0 : 1 + Levels.SkipLast(1).TakeWhile(level => !logger.IsEnabled(level)).Count();
 
-    internal static Application InMemory<TState>(Func<TState> create, ReplicatedSettings? settings)
+    internal static Application InMemory<TState>(Func<TState> create, ReplicatedSettings? settings, bool isSeparate = false)
         where TState : class, IReplicatedState
     {
         ArgumentNullException.ThrowIfNull(create);
-        return typeof(TState).IsAssignableTo(typeof(IDiskState))
+        Application application = typeof(TState).IsAssignableTo(typeof(IDiskState))
             ? throw new ArgumentException($"{typeof(TState).Name} is a state on disk. Use StartOnDiskAsync or AddReplicatedOnDisk.")
             : Of(_ => create(), settings);
+        application.HasSeparateStates = isSeparate;
+        return application;
     }
+
+    internal static Binding BindingOf<TState>()
+        where TState : class, IReplicatedState =>
+        TState.Bind(TState.OwnCodecs, TState.OwnVersions, typeof(TState).IsAssignableTo(typeof(IHasEnumsByName)));
 
     /// <summary>The factory gets the directory of a state on disk.</summary>
     internal static Application Of<TState>(Func<string, TState> open, ReplicatedSettings? settings)
         where TState : class, IReplicatedState
     {
         ArgumentNullException.ThrowIfNull(open);
-        return new(typeof(TState), TState.Bind(TState.OwnCodecs, TState.OwnVersions), open, settings?.LoggerFactory?.CreateLogger("Rsl"));
+        return new(typeof(TState), BindingOf<TState>(), open, settings?.LoggerFactory?.CreateLogger("Rsl"));
     }
 
     internal object Create(string store)

@@ -9,7 +9,8 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 14;
+    internal const uint AbiMajor = 1, AbiMinor = 15;
+    internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2;
 
@@ -27,6 +28,10 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_callback_failed(string why);
+
+    [LibraryImport(Library)]
+    [SuppressGCTransition]
+    internal static partial int rsl_command_is_trusted();
 
     [LibraryImport(Library)]
     internal static partial int rsl_output_write(nint output, ReadOnlySpan<byte> bytes, nuint len);
@@ -125,6 +130,12 @@ internal static unsafe partial class Native
     [LibraryImport(Library)]
     internal static partial int rsl_test_set_shake(SetHandle set, ulong seed, uint faults, nint draw, nint view, nint ctx);
 
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_test_set_record_history(SetHandle set, string file, ulong seed, nint draw, nint ctx);
+
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_test_set_check_history(SetHandle set, string file);
+
     [StructLayout(LayoutKind.Sequential)]
     internal struct Command
     {
@@ -169,6 +180,7 @@ internal static unsafe partial class Native
         internal delegate* unmanaged<nint, void> Rollback;
         internal delegate* unmanaged<nint, Note*, nuint, int> Sync;
         internal delegate* unmanaged<nint, uint, nint, int> Note;
+        internal ulong States;
     }
 
     [StructLayout(LayoutKind.Sequential)]

@@ -41,6 +41,7 @@ internal static unsafe class StateCallbacks
             Rollback = isOnDisk ? &Rollback : null,
             Sync = isOnDisk ? &Sync : null,
             Note = isOnDisk ? &Note : null,
+            States = application.HasSeparateStates ? Native.StatesSeparate : Native.StatesMayShare,
             Context = Keep(application),
         };
     }
@@ -104,7 +105,8 @@ internal static unsafe class StateCallbacks
         {
             ArrayBufferWriter<byte> answer = RentBuffer();
             (value as IPositionedState)?.UsePosition(command->Position);
-            if (application.Binding.Apply(value, Bytes(command->Bytes, command->Length), answer) is Exception lost)
+            bool isTrusted = Native.rsl_command_is_trusted() != 0;
+            if (application.Binding.Apply(value, Bytes(command->Bytes, command->Length), answer, isTrusted) is Exception lost)
             {
                 application.Log(LogLevel.Error, $"The answer to the command at {command->Position} cannot be encoded.", lost);
             }

@@ -77,8 +77,12 @@ internal sealed unsafe class TestSteps
     internal Task SameStateAsync(Func<object, string> view) =>
         RunAsync(new(Application, view, null), static (set, context) => Native.rsl_test_set_same_state(set, ViewCallback, context));
 
-    internal Task ShakeAsync(ulong seed, uint faults, Func<ulong, object?> draw, Func<object, string> view) =>
-        RunAsync(new(Application, view, draw), (set, context) => Native.rsl_test_set_shake(set, seed, faults, DrawCallback, ViewCallback, context));
+    /// <summary>The bytes of the commands are added to the list.</summary>
+    internal Task ShakeAsync(ulong seed, uint faults, Func<ulong, object?> draw, Func<object, string> view, List<byte[]> drawn) =>
+        RunAsync(new(Application, view, draw, drawn), (set, context) => Native.rsl_test_set_shake(set, seed, faults, DrawCallback, ViewCallback, context));
+
+    internal Task RecordHistoryAsync(string file, ulong seed, Func<ulong, object?> draw) =>
+        RunAsync(new(Application, _ => "", draw), (set, context) => Native.rsl_test_set_record_history(set, file, seed, DrawCallback, context));
 
     [UnmanagedCallersOnly]
     private static int OnView(nint context, nint state, nint output)
@@ -105,6 +109,7 @@ internal sealed unsafe class TestSteps
         {
             ArrayBufferWriter<byte> buffer = new();
             *requiredVersion = functions.Application.Binding.EncodeAny(functions.Draw!(random), buffer);
+            functions.Drawn?.Add(buffer.WrittenSpan.ToArray());
             Write(output, buffer.WrittenSpan);
             return 0;
         }
@@ -132,5 +137,5 @@ internal sealed unsafe class TestSteps
         : Threads.IsInCallback ? throw new InvalidOperationException("A state, a read or a view cannot make a step of its test set.")
         : Threads.Run(step);
 
-    private sealed record Functions(Application Application, Func<object, string> View, Func<ulong, object?>? Draw);
+    private sealed record Functions(Application Application, Func<object, string> View, Func<ulong, object?>? Draw, List<byte[]>? Drawn = null);
 }

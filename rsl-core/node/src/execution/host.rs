@@ -1,6 +1,6 @@
 //! What execution needs from its driver: the callbacks of the application, a way to the loop, and the files.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use super::Notification;
@@ -13,6 +13,16 @@ use crate::wire::Vote;
 
 /// Writes a state while execution continues.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
+
+/// Loads a saved state into a fresh object, and says why that is not the state that was saved.
+type Load = Box<dyn FnOnce(&mut dyn Read) -> Result<(), String> + Send>;
+
+/// The test that a checkpoint has to pass before it gets its name [V7-59].
+pub struct Proof {
+    pub(crate) run: Load,
+    /// It cannot disturb the state that executes meanwhile.
+    pub(crate) needs_no_pause: bool,
+}
 
 /// The application, and the other threads of its replica. The callbacks are those of `StateMachine`.
 pub trait Host {
@@ -36,6 +46,11 @@ pub trait Host {
     /// # Errors
     /// Then there is no checkpoint or copy.
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
+
+    /// The proof for a checkpoint of the present state, if the application has one.
+    fn proof(&self) -> Option<Proof> {
+        None
+    }
 
     /// Makes a callback without a result.
     fn notify(&self, notification: Notification);
@@ -77,8 +92,8 @@ pub trait ExecutionDisk {
     /// When the log is damaged.
     fn read_votes(&self, first: Decree, last: Decree, bytes: u64) -> io::Result<Vec<Vote>>;
 
-    /// Paces a save that the execution does not wait for.
-    fn pacer(&self) -> Option<crate::files::Pacer> {
+    /// The files, for a save that is paced or proved.
+    fn files(&self) -> Option<&Files> {
         None
     }
 }
@@ -99,7 +114,7 @@ impl ExecutionDisk for Files {
         Ok(votes)
     }
 
-    fn pacer(&self) -> Option<crate::files::Pacer> {
-        Some(Files::pacer(self))
+    fn files(&self) -> Option<&Files> {
+        Some(self)
     }
 }

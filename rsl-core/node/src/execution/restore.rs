@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::{Executor, Notification};
 use crate::engine::CheckpointInfo;
@@ -10,7 +11,7 @@ use crate::shared::History;
 use crate::start::StartTarget;
 use crate::storage::tools::read_chosen;
 use crate::storage::{
-    CheckpointReader, Directory, Listing, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,
+    CheckpointReader, Directory, Disk, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,
     read_record,
 };
 use crate::types::{Configuration, Decree};
@@ -27,6 +28,8 @@ pub struct Restoring<'a> {
     provenance: Provenance,
     /// The hashes of the history in the identity file.
     hashes: Vec<(Decree, u64)>,
+    /// The disk of a start.
+    disk: Option<Arc<dyn Disk>>,
 }
 
 impl<'a> Restoring<'a> {
@@ -40,7 +43,7 @@ impl<'a> Restoring<'a> {
     #[must_use]
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
         let (provenance, hashes) = (Provenance::default(), Vec::new());
-        Restoring { executor, directory, resumes: false, resume: None, provenance, hashes }
+        Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
     }
 
     /// Whether the application is given the checkpoint. One with a state on disk may not need it, and one under repair gets none.
@@ -65,6 +68,22 @@ impl<'a> Restoring<'a> {
         };
         let reached = self.resume.filter(|_| !needs).map_or(saved, |resume| resume.stored_decree());
         Ok(!self.is_under_repair(reached) && needs)
+    }
+
+    /// An agreed digest follows its decree in the log [V7-58]. So does a skip, and logs may have come here without the repairs file
+    /// [V7-52].
+    fn read_ahead(&self, after: Decree) {
+        let service = &self.executor.state.service;
+        let is_needed =
+            service.traits.get().is_some_and(|traits| traits.has_digest || self.provenance.is_unused);
+        if let Some(disk) = self.disk.as_ref().filter(|_| is_needed) {
+            let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
+                service.note_skips(vote);
+                service.note_agreed(vote);
+            });
+            // A primary proposes only the digest of a committed decree, so it holds whether or not its own entry is committed.
+            end.unproved.iter().for_each(|vote| service.note_agreed(vote));
+        }
     }
 
     /// Whether the application has to wait for a repair. Its state would begin after `reached` [V7-50] [V7-52].
@@ -99,7 +118,10 @@ impl RestoreTarget for Restoring<'_> {
         let path = self.directory.join(FileName::Checkpoint(decree).to_string());
         *state.service.load_error.lock() = None;
         match self.needs(checkpoint.as_deref_mut()) {
-            Ok(needs) => host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path))),
+            Ok(needs) => {
+                let is_loaded = host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path)));
+                is_loaded.then(|| self.read_ahead(decree)).is_some()
+            }
             Err(error) => {
                 tracing::error!(path = %path.display(), %error, "the checkpoint cannot be used");
                 *state.service.load_error.lock() = Some(error.to_string());
@@ -168,15 +190,7 @@ impl StartTarget for Restoring<'_> {
         self.hashes = record.map(|record| record.past.history).unwrap_or_default();
         let service = &self.executor.state.service;
         *service.repairs.lock() = repairs;
-        // The logs may have come here without the repairs file, and a skip follows its command [V7-52].
-        if service.is_on() && self.provenance.is_unused {
-            let (disk, path) = (directory.disk(), directory.path());
-            let newest =
-                Listing::read(&**disk, path).ok().and_then(|files| files.checkpoints.last().copied());
-            read_chosen(disk, path, newest.unwrap_or_default(), Decree(u64::MAX), &mut |vote| {
-                service.note_skips(vote);
-            });
-        }
+        self.disk = Some(Arc::clone(directory.disk()));
         service.breadcrumb.open(directory.disk(), directory.path());
     }
 

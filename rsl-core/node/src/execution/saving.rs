@@ -1,19 +1,24 @@
-//! Saves checkpoints: between two decrees, or beside the execution if the application hands out a snapshot.
+//! Saves and proves checkpoints: between two decrees, or beside the execution where that cannot disturb the application.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 
-use super::{ExecutionDisk, Executor, NextVote, Notification, Performed, Snapshot};
+use super::{ExecutionDisk, Executor, NextVote, Notification, Performed, Proof, Snapshot};
 use crate::engine::{Command, Event, SaveOutcome, SaveRequest};
-use crate::files::{Saved, Yielding};
+use crate::files::{Draft, Files, Saved, Yielding};
 use crate::shared::NodeState;
 use crate::storage::{SaveAnswer, StoredPosition};
 use crate::wire::Vote;
 
-/// A checkpoint that is still to be written from its snapshot.
+/// The part of a save that runs beside the execution.
 pub struct SnapshotSave {
     request: SaveRequest,
-    next_vote: Vote,
-    snapshot: Snapshot,
+    rest: Rest,
+}
+
+enum Rest {
+    /// The state is still to be written, with this vote in its header.
+    Write(Snapshot, Vote, Option<Proof>),
+    Prove(Draft, Proof),
 }
 
 impl Executor<'_> {
@@ -32,16 +37,21 @@ impl Executor<'_> {
             }
             return Performed::Done;
         }
-        match self.next_vote(&request, head, disk).and_then(|next_vote| Ok((next_vote, self.snapshot()?))) {
-            Ok((next_vote, Some(snapshot))) => {
-                self.state.order.lock().set_saving_snapshot(true);
-                self.host.post(Event::SavesAside, true);
-                return Performed::Snapshot(Box::new(SnapshotSave { request, next_vote, snapshot }));
-            }
+        let rest = match self
+            .next_vote(&request, head, disk)
+            .and_then(|next_vote| Ok((next_vote, self.snapshot()?)))
+        {
+            Ok((next_vote, Some(snapshot))) => Some(Rest::Write(snapshot, next_vote, self.proof())),
             Ok((next_vote, None)) => self.save_here(&request, &next_vote, disk),
-            Err(error) => self.give_up_save(&error),
-        }
-        Performed::Done
+            Err(error) => {
+                self.give_up_save(&error);
+                None
+            }
+        };
+        let Some(rest) = rest else { return Performed::Done };
+        self.state.order.lock().set_saving_snapshot(true);
+        self.host.post(Event::SavesAside, true);
+        Performed::Snapshot(Box::new(SnapshotSave { request, rest }))
     }
 
     /// Ends a save that cannot begin.
@@ -50,22 +60,70 @@ impl Executor<'_> {
         self.end_save(SaveOutcome::Failed);
     }
 
-    /// Writes a checkpoint from its snapshot. Execution may wait for that, so the driver wakes it afterwards.
+    /// Completes a save beside the execution. That may wait for it, so the driver wakes it afterwards.
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) {
-        let mut snapshot = Some(save.snapshot);
-        let saved = disk.save(&save.request, &save.next_vote, &mut |into| {
-            let mut into =
-                BufWriter::with_capacity(64 << 10, Yielding(WhileRunning(into, self.state), disk.pacer()));
-            match snapshot.take().map(|snapshot| snapshot(&mut into).and_then(|()| into.flush())) {
-                Some(Ok(())) => SaveAnswer::Saved,
-                failed => {
-                    tracing::warn!(error = ?failed.and_then(Result::err), "the snapshot was not written");
-                    SaveAnswer::Failed
-                }
+        let saved = match save.rest {
+            Rest::Prove(draft, proof) => {
+                disk.files().map_or(Saved::Failed, |files| self.prove(files, draft, proof))
             }
-        });
+            Rest::Write(snapshot, next_vote, proof) => {
+                let mut snapshot = Some(snapshot);
+                let write = &mut |into: &mut dyn Write| {
+                    let into = Yielding(WhileRunning(into, self.state), disk.files().map(Files::pacer));
+                    let mut into = BufWriter::with_capacity(64 << 10, into);
+                    match snapshot.take().map(|snapshot| snapshot(&mut into).and_then(|()| into.flush())) {
+                        Some(Ok(())) => SaveAnswer::Saved,
+                        failed => {
+                            tracing::warn!(error = ?failed.and_then(Result::err), "the snapshot was not written");
+                            SaveAnswer::Failed
+                        }
+                    }
+                };
+                self.save_whole(&save.request, &next_vote, write, proof, disk)
+            }
+        };
         let _lock = self.state.callbacks.shared();
         self.end_save(self.report(&save.request, &saved));
+    }
+
+    fn save_whole(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
+        proof: Option<Proof>,
+        disk: &dyn ExecutionDisk,
+    ) -> Saved {
+        let Some((files, proof)) = disk.files().zip(proof) else {
+            return disk.save(request, next_vote, write);
+        };
+        files
+            .draft(request, next_vote, write)
+            .map_or_else(|ended| ended, |draft| self.prove(files, draft, proof))
+    }
+
+    fn proof(&self) -> Option<Proof> {
+        let _lock = self.state.callbacks.shared();
+        self.host.proof().filter(|_| !self.is_state_ahead())
+    }
+
+    /// Publishes a checkpoint if it passes its proof [V7-59].
+    fn prove(&self, files: &Files, draft: Draft, proof: Proof) -> Saved {
+        files.publish(draft, |reader| {
+            if self.state.service.is_refuted() {
+                return Err(io::Error::other("the state lacks a digest that the log has"));
+            }
+            let failure =
+                (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
+                    .err();
+            // The application is not to blame for a file that it could not read to its end.
+            if failure.is_none() || (!reader.has_failed() && self.state.order.lock().has_loop()) {
+                self.state.service.failed_proof.lock().clone_from(&failure);
+            }
+            failure.map_or(Ok(()), |why| {
+                Err(io::Error::other(format!("{why}. The older checkpoint and the logs are kept")))
+            })
+        })
     }
 
     fn end_save(&self, outcome: SaveOutcome) {
@@ -107,16 +165,24 @@ impl Executor<'_> {
             .ok_or_else(|| io::Error::other(format!("the vote of decree {next} is not known")))
     }
 
-    fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) {
+    /// Writes the state while the execution waits. Returns the proof if that need not keep it waiting.
+    fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) -> Option<Rest> {
         self.state.progress.set_saving(true);
         self.host.wake_readers();
-        let lock = self.state.callbacks.shared();
-        let saved = disk.save(request, next_vote, &mut |into| self.write_state(into));
-        let outcome = self.report(request, &saved);
+        let mut proof = self.proof();
+        let (lock, write) =
+            (self.state.callbacks.shared(), &mut |into: &mut dyn Write| self.write_state(into));
+        let rest = match disk.files().zip(proof.take_if(|proof| proof.needs_no_pause)) {
+            Some((files, proof)) => {
+                files.draft(request, next_vote, write).map(|draft| Rest::Prove(draft, proof))
+            }
+            None => Err(self.save_whole(request, next_vote, write, proof, disk)),
+        };
+        let rest = rest.map_err(|saved| self.report(request, &saved));
         drop(lock);
         self.state.progress.set_saving(false);
         self.host.wake_readers();
-        self.end_save(outcome);
+        rest.map_err(|outcome| self.end_save(outcome)).ok()
     }
 
     /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on disk.
@@ -158,17 +224,30 @@ impl Executor<'_> {
 }
 
 /// The end of a replica does not wait for a whole checkpoint.
-struct WhileRunning<'a>(&'a mut dyn Write, &'a NodeState);
+struct WhileRunning<'a, T>(T, &'a NodeState);
 
-impl Write for WhileRunning<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if !self.1.order.lock().has_loop() {
-            return Err(io::Error::other("the replica ends"));
+impl<T> WhileRunning<'_, T> {
+    fn stream(&mut self) -> io::Result<&mut T> {
+        if self.1.order.lock().has_loop() {
+            Ok(&mut self.0)
+        } else {
+            Err(io::Error::other("the replica ends"))
         }
-        self.0.write(bytes)
+    }
+}
+
+impl<T: Write> Write for WhileRunning<'_, T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream()?.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
+    }
+}
+
+impl<T: Read> Read for WhileRunning<'_, T> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.stream()?.read(into)
     }
 }

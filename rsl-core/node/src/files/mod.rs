@@ -36,7 +36,7 @@ use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, Position
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, Directory, Listing, LogIndex, NewCheckpoint, PublishError, Retention,
-    SaveAnswer, TemporaryCheckpoint,
+    SaveAnswer, TemporaryCheckpoint, UnpublishedCheckpoint,
 };
 
 /// There is no current checkpoint.
@@ -131,6 +131,13 @@ pub enum Saved {
     Refused,
     /// The state could not be written or verified. The implementation has reported the error [HARD-361] [HARD-362].
     Failed,
+}
+
+/// A checkpoint that is written, and does not count yet.
+pub(crate) struct Draft {
+    file: UnpublishedCheckpoint,
+    decree: Decree,
+    started: Duration,
 }
 
 impl Files {
@@ -368,50 +375,66 @@ impl Files {
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
     ) -> Saved {
-        self.try_save(request, next_vote, write).unwrap_or_else(|error| {
-            self.checkpoints.lock().failed += 1;
-            tracing::error!(
-                alert = true,
-                decree = request.at.0,
-                %error,
-                see = "docs/RECOVERY.md#checkpoints-fail",
-                "the checkpoint could not be saved"
-            );
-            Saved::Failed
-        })
+        self.draft(request, next_vote, write)
+            .map_or_else(|ended| ended, |draft| self.publish(draft, |_| Ok(())))
     }
 
-    fn try_save(
+    /// The first half of a save. The error is the result of one that ends here.
+    pub(crate) fn draft(
         &self,
         request: &SaveRequest,
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
-    ) -> Result<Saved, PublishError> {
-        let started = self.timer.elapsed();
-        let mut writer = self.writer(request, next_vote, true)?;
+    ) -> Result<Draft, Saved> {
+        let (decree, started) = (request.at, self.timer.elapsed());
+        let failed = |error| self.failed_save(decree, &error);
+        let mut writer = self.writer(request, next_vote, true).map_err(failed)?;
         match write(&mut RateLimited::new(
             self.making_room(&mut writer),
             self.settings.checkpoint_rate,
             &*self.timer,
         )) {
-            SaveAnswer::Saved => {}
+            SaveAnswer::Saved => Ok(Draft { file: writer.finish_later().map_err(failed)?, decree, started }),
             SaveAnswer::Refused => {
                 self.checkpoints.lock().refused += 1;
-                return Ok(Saved::Refused);
+                Err(Saved::Refused)
             }
             SaveAnswer::Failed => {
-                return Err(io::Error::other("the application failed to save its state").into());
+                Err(failed(io::Error::other("the application failed to save its state").into()))
             }
         }
+    }
+
+    /// The second half. `check` gets the saved state first.
+    pub(crate) fn publish(
+        &self,
+        draft: Draft,
+        check: impl FnOnce(&mut CheckpointReader) -> io::Result<()>,
+    ) -> Saved {
         // The header of a checkpoint cannot grow, so the hash of its history is in the identity file. The node retries a failed write.
         let _ = self.write_identity();
-        let info = writer.finish()?;
+        let info = match draft.file.publish(&self.directory, check) {
+            Ok(info) => info,
+            Err(error) => return self.failed_save(draft.decree, &error),
+        };
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.saved += 1;
-        checkpoints.made(&info, &*self.timer, started);
+        checkpoints.made(&info, &*self.timer, draft.started);
         drop(checkpoints);
         self.alert(&info);
-        Ok(Saved::Done { size: info.size })
+        Saved::Done { size: info.size }
+    }
+
+    fn failed_save(&self, decree: Decree, error: &PublishError) -> Saved {
+        self.checkpoints.lock().failed += 1;
+        tracing::error!(
+            alert = true,
+            decree = decree.0,
+            %error,
+            see = "docs/RECOVERY.md#checkpoints-fail",
+            "the checkpoint could not be saved"
+        );
+        Saved::Failed
     }
 }
 

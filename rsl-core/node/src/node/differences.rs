@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::format::Subject;
-use crate::shared::{Comparison, compare, samples_differ};
+use crate::shared::{AgreedDigest, Comparison, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// The other members get this long to agree with this one, before a difference counts as undecided.
@@ -38,6 +38,8 @@ pub(super) enum Difference {
     Undecided(MemberId, Decrees),
     /// A majority agrees on something else.
     Own(Decrees),
+    /// The log has another digest. Each start finds that anew, so a better build needs no repair.
+    Refuted(AgreedDigest),
 }
 
 /// A difference as the operator is told of it.
@@ -64,9 +66,20 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Difference::Theirs(_, (from, to))
-        | Difference::Undecided(_, (from, to))
-        | Difference::Own((from, to))) = self.difference;
+        let (from, to) = match self.difference {
+            Difference::Theirs(_, decrees) | Difference::Undecided(_, decrees) | Difference::Own(decrees) => {
+                decrees
+            }
+            Difference::Refuted(AgreedDigest { decree, version, .. }) => {
+                return write!(
+                    f,
+                    "this replica has another state after decree {decree} than builds of version {version} have agreed on: it neither \
+                     serves nor votes, and keeps its files. Start it with the earlier build. If the digest was meant to change, set \
+                     digest_since_version to {} (see docs/RECOVERY.md#a-build-reads-the-history-differently)",
+                    version.saturating_add(1)
+                );
+            }
+        };
         let place = match self.first {
             Some(first) => format!("first at position {first}"),
             None if from == to => format!("in decree {from}"),
@@ -85,7 +98,9 @@ impl fmt::Display for Finding {
                 f,
                 "this replica has {what} than a majority, {place}: it neither serves nor votes, and keeps its files"
             ),
-            Difference::Own(_) => write!(f, "this replica has {what} than a majority, {place}"),
+            Difference::Own(_) | Difference::Refuted(_) => {
+                write!(f, "this replica has {what} than a majority, {place}")
+            }
         }?;
         write!(f, " (see {})", self.subject.section())
     }

@@ -187,7 +187,8 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         let has_lost_identity =
             identity.as_ref().is_some_and(|own| own.is_adrift(&core) && !core.must_relearn());
-        let differs = identity.as_ref().is_some_and(|identity| identity.differs().is_some());
+        let differs = identity.as_ref().is_some_and(|identity| identity.differs().is_some())
+            || state.service.is_refuted();
         state
             .client_addresses
             .lock()

@@ -35,7 +35,8 @@ impl<C: Consensus> ReplicaNode<C> {
         let (lately, progress) = (self.absences.lately(), &self.state.progress);
         let own = self.difference().or_else(|| self.presence.problem()).or_else(|| self.awaited_repair());
         let own = own.or_else(|| self.awaited_identity());
-        own.or_else(|| self.core.unready(now).map(|why| why.to_string())).or_else(|| {
+        let own = own.or_else(|| self.core.unready(now).map(|why| why.to_string()));
+        own.or_else(|| self.awaited_confirmation()).or_else(|| {
             let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {
                 format!(

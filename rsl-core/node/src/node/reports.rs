@@ -105,7 +105,7 @@ impl Reports {
         let (kind, member) = match finding.difference {
             Difference::Theirs(member, _) => ("it differs", member),
             Difference::Undecided(member, _) => ("both differ", member),
-            Difference::Own(_) => ("differs", MemberId::EMPTY),
+            Difference::Own(_) | Difference::Refuted(_) => ("differs", MemberId::EMPTY),
         };
         if self.differences.allows(now, (finding.subject, kind, member, finding.first.is_some())).is_some() {
             tracing::error!(alert = true, "{finding}");

@@ -164,6 +164,11 @@ impl<C: Consensus> ReplicaNode<C> {
             if !findings.iter().any(|finding| finding.subject == subject) {
                 findings.insert(0, Finding::of(subject, Difference::Own(decrees)));
             }
+        } else if findings.iter().any(|finding| matches!(finding.difference, Difference::Refuted(_))) {
+            if !self.state.differs.swap(true, Ordering::Relaxed) {
+                RareBranch::Refuted.reached();
+                self.events.insert(0, Event::Differs);
+            }
         } else if let Some(cause) = findings.iter().find_map(cause) {
             RareBranch::StoppedForDifference.reached();
             identity.note_difference(Some(cause));

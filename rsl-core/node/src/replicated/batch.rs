@@ -46,6 +46,7 @@ pub struct Batch<'a, Answer> {
     pub(super) vote: &'a Vote,
     pub(super) time: Time,
     pub(super) rules: &'a Rules,
+    pub(super) is_trusted: bool,
     pub(super) clients: &'a RwLock<Clients>,
     pub(super) answers: &'a mut Answers,
     /// Is told the index of each command before it is applied, and `None` after the last one.
@@ -65,6 +66,12 @@ impl<T> Batch<'_, T> {
     /// The version of the set.
     pub const fn version(&self) -> u32 {
         self.rules.version
+    }
+
+    /// Whether its commands need no check for unknown fields: this member has applied them before, or the version of the set has
+    /// admitted them [V7-53].
+    pub const fn is_trusted(&self) -> bool {
+        self.is_trusted
     }
 
     /// The time that all members agree on. Only an operator can take it back.

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::io::{self, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
+use super::proof::{Print, Witness, caught, proof};
 use super::request::Head;
 use super::rules::TooOld;
 use super::submit::Leadership;
-use super::{Alarm, Application, Callers, Clients, Done, Host, Recent, Snapshot, State, Traits};
-use crate::shared::{DIGESTS, ServiceState};
+use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
+use crate::execution::Proof;
+use crate::shared::{Agreement, DIGESTS, ServiceState};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS: u32 = 128;
@@ -41,7 +44,7 @@ impl From<io::Error> for Ended {
 }
 
 impl Ended {
-    fn of_panic(payload: &(dyn Any + Send)) -> Ended {
+    pub(super) fn of_panic(payload: &(dyn Any + Send)) -> Ended {
         let text = payload
             .downcast_ref::<&str>()
             .copied()
@@ -56,7 +59,9 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 /// One member's copy of a replicated application. Reads and writes may call it while it executes.
 pub struct Core<A> {
     /// A state on disk has none, and is loaded in place.
-    create: Option<Create<A>>,
+    create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
+    objects: Objects,
+    witness: Mutex<Option<Witness<A>>>,
     pub(super) traits: Traits,
     /// The highest version of the set that a state here has had.
     version: AtomicU32,
@@ -73,7 +78,9 @@ impl<A: Application> Core<A> {
     /// A state in memory comes with `create`, one on disk without. Streams get `stream_memory` bytes of the newest decrees.
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
-            create,
+            create: create.map(Arc::from),
+            objects: Objects::default(),
+            witness: Mutex::default(),
             traits: application.traits(),
             version: AtomicU32::new(0),
             digest_at: Mutex::default(),
@@ -84,6 +91,12 @@ impl<A: Application> Core<A> {
         }
     }
 
+    /// Says what `create` makes.
+    #[must_use]
+    pub fn with_objects(self, objects: Objects) -> Core<A> {
+        Core { objects, ..self }
+    }
+
     const fn is_on_disk(&self) -> bool {
         self.create.is_none()
     }
@@ -91,6 +104,11 @@ impl<A: Application> Core<A> {
     /// Whether commands carry a time, and the application has an alarm.
     pub const fn keeps_time(&self) -> bool {
         self.traits.keeps_time
+    }
+
+    /// Whether the application declares a version.
+    pub const fn has_versions(&self) -> bool {
+        self.traits.version > 0
     }
 
     /// The version of the set, as far as this member has executed.
@@ -155,7 +173,7 @@ impl<A: Application> Core<A> {
         }
         state.is_torn = false;
         self.recent.add(vote, state.time, repeats);
-        self.publish(&mut state, &service, head.check.is_some());
+        self.publish(&mut state, &service, Some(head));
         drop(state);
         callers.release();
         callers.applied(decree);
@@ -183,7 +201,8 @@ impl<A: Application> Core<A> {
             unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.breadcrumb.note(at));
         };
         let apply = || {
-            state.apply(vote, host, &self.clients, &mut applying, done)?;
+            let is_trusted = self.has_versions() || service.breadcrumb.has_applied(decree);
+            state.apply((vote, is_trusted), host, &self.clients, &mut applying, done)?;
             self.set_alarm(state, host)
         };
         let failure = match catch_unwind(AssertUnwindSafe(apply)) {
@@ -208,10 +227,28 @@ impl<A: Application> Core<A> {
         Err(Ended { why, ..failure })
     }
 
-    /// Shows the node how far the state is. `is_checked`: the members take a digest of it.
-    fn publish(&self, state: &mut State<A>, service: &ServiceState, is_checked: bool) {
+    /// Shows the node how far the state is, after a batch with this head or after a load.
+    fn publish(&self, state: &mut State<A>, service: &ServiceState, head: Option<Head>) {
         let applied = &mut *service.applied.lock();
-        (applied.decree, applied.time, applied.is_unchecked) = (state.decree, state.time, !is_checked);
+        (applied.decree, applied.time) = (state.decree, state.time);
+        // Otherwise each record would call for the next digest.
+        if !head.is_some_and(|head| head.only_records) {
+            (applied.changed_at, applied.is_unchecked) =
+                (state.decree, head.is_none_or(|head| head.check.is_none()));
+        }
+        if !applied.is_unchecked {
+            applied.checked_at = applied.changed_at;
+        }
+        if let Some(agreed) = head.and_then(|head| head.agreed) {
+            let agreement = &mut applied.agreement;
+            agreement.newest = if agreed.replaces(agreement.newest) { agreed } else { agreement.newest };
+            if service.is_bound_by(agreed) {
+                agreement.expect(agreed);
+                applied.digests.iter().for_each(|(decree, digest)| agreement.compare(*decree, *digest));
+            } else {
+                agreement.reproduced = agreement.reproduced.max(agreed.decree);
+            }
+        }
         if applied.rules != state.rules {
             applied.rules = state.rules.clone();
             self.version.fetch_max(state.rules.version, Ordering::Release);
@@ -221,20 +258,24 @@ impl<A: Application> Core<A> {
 
     /// Execution waits meanwhile, and reads do not [V7-49].
     fn take_digest(&self, is_demanded: bool, host: &impl Host, service: &ServiceState) {
-        let (begun, mut next_at) = (host.now(), self.digest_at.lock());
-        if !self.traits.has_digest || (begun < *next_at && !is_demanded) {
+        let (begun, mut next_at, state) = (host.now(), self.digest_at.lock(), self.state.read());
+        // A replay needs only the newest digest in its log, and needs that whatever it costs.
+        let expected = service.applied.lock().agreement.expected.decree;
+        let is_due = state.decree > expected && (begun >= *next_at || is_demanded);
+        if !self.traits.has_digest || !(is_due || state.decree == expected) {
             return;
         }
-        let state = self.state.read();
         // Otherwise the library's own request would end every member.
-        let digest = catch_unwind(AssertUnwindSafe(|| state.application.digest()))
-            .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))));
+        let digest = caught(|| state.application.digest());
         let took = host.now().since(begun);
         *next_at = begun + took * DIGEST_SHARE;
         let applied = &mut *service.applied.lock();
-        applied.digest_took = took;
+        (applied.digest_took, applied.lacks_digest) = (took, digest.is_err());
         match digest {
-            Ok(digest) => applied.digests.push_back((state.decree, digest)),
+            Ok(digest) => {
+                applied.digests.push_back((state.decree, digest));
+                applied.agreement.compare(state.decree, digest);
+            }
             Err(error) => tracing::warn!(%error, "the application cannot give a digest of its state"),
         }
         if applied.digests.len() > DIGESTS {
@@ -267,9 +308,13 @@ impl<A: Application> Core<A> {
         // In memory the last state stays readable meanwhile.
         let (clients, mut state) = match &self.create {
             Some(create) => {
+                self.keep_witness(&service);
                 let mut loaded = State::new(create());
                 let (clients, mut state) = (loaded.load(from, position, version, host)?, self.state.write());
-                *state = loaded;
+                let replaced = std::mem::replace(&mut *state, loaded);
+                if let Some(witness) = &mut *self.witness.lock() {
+                    witness.application.get_or_insert(replaced.application);
+                }
                 (clients, state)
             }
             None => {
@@ -279,12 +324,46 @@ impl<A: Application> Core<A> {
         };
         (*self.clients.write(), state.run) = (clients, run);
         self.recent.restart(state.decree);
-        self.publish(&mut state, &service, false);
+        self.publish(&mut state, &service, None);
         let mut applied = service.applied.lock();
         applied.restart(state.decree);
         applied.digests.clear();
+        applied.agreement = Agreement::default();
         drop(applied);
         self.set_alarm(&mut state, host)
+    }
+
+    /// Notes what the first object saves, before any other one is made.
+    fn keep_witness(&self, service: &ServiceState) {
+        if self.objects == Objects::OneAtATime || !service.checks().proves_checkpoints {
+            return;
+        }
+        self.witness.lock().get_or_insert_with(|| {
+            if !self.traits.has_digest {
+                tracing::warn!(
+                    "the state has no digest. With one, the library would notice a `save` or `load` that loses data, and a build that \
+                     reads the log differently (see docs/SERVICES.md#what-the-library-checks)"
+                );
+            }
+            Witness { application: None, empty: Print::of(&self.state.read().application, usize::MAX) }
+        });
+    }
+
+    /// The proof for a checkpoint of the present state. `None` if it gets none [V7-59].
+    pub fn proof(&self) -> Option<Proof>
+    where
+        A: 'static,
+    {
+        let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
+        if self.witness.lock().as_ref()?.has_changed() {
+            tracing::warn!(
+                see = "docs/SERVICES.md#what-the-library-checks",
+                "this checkpoint gets no proof, because the objects of the state share their data"
+            );
+            return None;
+        }
+        let digest = self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
+        Some(proof(create, digest, self.objects))
     }
 
     /// Whether the member must end after a load has failed. A store that cannot be opened leaves nothing else to try, and an older

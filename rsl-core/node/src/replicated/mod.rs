@@ -8,6 +8,7 @@
 //! | `batch` | which requests of a decree reach the application |
 //! | `request` | the envelope of a command in the log |
 //! | `rules` | the version of the set, and the commands that it has skipped |
+//! | `proof` | whether a checkpoint brings the state back |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
 //! | `notes` | position, time and clients in the store of a state on disk |
@@ -22,19 +23,21 @@ mod batch;
 mod clients;
 mod machine;
 mod notes;
+mod proof;
 mod recent;
 mod request;
 mod rules;
 mod state;
 mod submit;
 
-pub use crate::shared::Traits;
+pub use crate::shared::{AgreedDigest, Traits};
 pub use alarm::Alarm;
 pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
 pub use machine::{Core, Create, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
+pub use proof::Objects;
 pub use recent::{AppliedDecree, Recent};
 pub use request::{BadRequest, Kind, Request, RequestId, TIMEKEEPING, Time};
 pub use rsl_core_protocol::types::CommandPosition as Position;

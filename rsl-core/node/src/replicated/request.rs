@@ -8,6 +8,8 @@ use rsl_core_protocol::types::{CommandPosition as Position, Decree};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::tools::Timekeeping;
 
+use super::AgreedDigest;
+
 const COMMAND: u8 = 0;
 const NUMBERED: u8 = 1;
 const CHECKPOINT: u8 = 2;
@@ -20,6 +22,8 @@ const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
 /// An alarm with this and a position orders a skip.
 const SKIP: &[u8] = b"RSLSKIP!";
+/// An alarm with this, a decree, a digest and a version records what the members have agreed on.
+const AGREED: &[u8] = b"RSLAGREE";
 /// Added to the kind of a request with a time.
 const TIMED: u8 = 0x80;
 
@@ -93,6 +97,8 @@ pub enum Kind {
     ResetTime,
     /// The command at this earlier position is not applied. Members look for it in the log before they get there.
     Skip(Position),
+    /// The members have had this digest after an earlier decree.
+    Agreed(AgreedDigest),
 }
 
 /// What the requests of a decree mean for the whole batch.
@@ -103,15 +109,21 @@ pub(super) struct Head {
     pub(super) version: u32,
     /// Whether they ask for a digest, and whether an operator waits for that.
     pub(super) check: Option<bool>,
+    /// The last digest that they record, and whether that is all they do.
+    pub(super) agreed: Option<AgreedDigest>,
+    pub(super) only_records: bool,
 }
 
 impl Head {
     /// `before` is the time of the batch before.
     pub(super) fn of(vote: &Vote, before: Time) -> Head {
-        let (mut head, mut reset) = (Head { time: before, version: 0, check: None }, None);
+        let mut head = Head { time: before, version: 0, check: None, agreed: None, only_records: true };
+        let mut reset = None;
         for request in vote.request_slices().filter_map(|request| Request::parse(request).ok()) {
             head.time = head.time.max(request.time.unwrap_or_default());
+            head.only_records &= matches!(request.kind, Kind::Agreed(_));
             match request.kind {
+                Kind::Agreed(agreed) => head.agreed = Some(agreed),
                 Kind::Check { is_demanded } => head.check = head.check.max(Some(is_demanded)),
                 Kind::Version(version) => head.version = head.version.max(version),
                 Kind::ResetTime => reset = request.time,
@@ -131,7 +143,7 @@ impl Kind {
             Kind::Numbered(id) => (NUMBERED, Some(id)),
             Kind::Checked(id) => (CHECKED, Some(id)),
             Kind::Checkpoint => (CHECKPOINT, None),
-            Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) => (ALARM, None),
+            Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) | Kind::Agreed(_) => (ALARM, None),
             Kind::Version(_) => (VERSION, None),
             Kind::ResetTime => (RESET_TIME, None),
         };
@@ -145,8 +157,25 @@ impl Kind {
             Kind::Skip(at) => {
                 into.put_slice(&[SKIP, &at.decree.0.to_le_bytes(), &at.index.to_le_bytes()].concat())
             }
+            Kind::Agreed(agreed) => {
+                into.put_slice(AGREED);
+                [agreed.decree.0, agreed.digest].into_iter().for_each(|number| into.put_u64_le(number));
+                into.put_u32_le(agreed.version);
+            }
             _ => {}
         }
+    }
+
+    /// The digest that these bytes of a request record, if they do.
+    #[inline]
+    pub(crate) fn agreed_in(request: &[u8]) -> Option<AgreedDigest> {
+        let (decree, rest) = request.strip_prefix(&[ALARM])?.strip_prefix(AGREED)?.split_first_chunk()?;
+        let (digest, version) = rest.split_first_chunk()?;
+        Some(AgreedDigest {
+            decree: Decree(u64::from_le_bytes(*decree)),
+            digest: u64::from_le_bytes(*digest),
+            version: u32::from_le_bytes(version.try_into().ok()?),
+        })
     }
 
     /// The position that these bytes of a request order to skip, if they do. It is quick for all other requests.
@@ -223,8 +252,11 @@ impl Request<'_> {
                 command: &[],
             });
         }
-        if let Some(at) = Kind::skip_in(bytes) {
-            return Ok(Request { kind: Kind::Skip(at), time, command: &[] });
+        if kind == Kind::Alarm
+            && let Some(kind) =
+                Kind::skip_in(bytes).map(Kind::Skip).or_else(|| Kind::agreed_in(bytes).map(Kind::Agreed))
+        {
+            return Ok(Request { kind, time, command: &[] });
         }
         Ok(Request { kind, time, command: rest })
     }
@@ -268,6 +300,11 @@ mod tests {
             b"\x03RSLSKIP!\x07\0\0\0\0\0\0\0\x02\0\0\0",
         );
         assert_eq!((&skip.bare(None)[..], Request::read(bytes).kind), (&bytes[..], skip));
+        let (agreed, bytes) = (
+            Kind::Agreed(AgreedDigest { decree: Decree(7), digest: 8, version: 9 }),
+            b"\x03RSLAGREE\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x09\0\0\0",
+        );
+        assert_eq!((&agreed.bare(None)[..], Request::read(bytes).kind), (&bytes[..], agreed));
         for (is_demanded, bytes) in [(false, &b"\x03RSLCHECK"[..]), (true, b"\x03RSLCHECK!")] {
             let kind = Kind::Check { is_demanded };
             assert_eq!(

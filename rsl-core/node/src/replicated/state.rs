@@ -97,7 +97,7 @@ impl<A: Application> State<A> {
 
     pub(super) fn apply(
         &mut self,
-        vote: &Vote,
+        (vote, is_trusted): (&Vote, bool),
         host: &impl Host,
         clients: &RwLock<Clients>,
         applying: &mut dyn FnMut(Option<u32>),
@@ -107,7 +107,17 @@ impl<A: Application> State<A> {
             (notebook, StoredPosition { set: host.set_identity(), decree: vote.decree() })
         });
         let (time, rules, answers) = (self.time, &self.rules, &mut self.answers);
-        self.application.apply(Batch { vote, time, rules, clients, answers, applying, notebook, done })
+        self.application.apply(Batch {
+            vote,
+            time,
+            rules,
+            is_trusted,
+            clients,
+            answers,
+            applying,
+            notebook,
+            done,
+        })
     }
 
     pub(super) fn is_sync_due(&self, host: &impl Host) -> bool {

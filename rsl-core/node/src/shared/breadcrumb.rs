@@ -71,6 +71,11 @@ impl Breadcrumb {
         self.is_starting.load(SeqCst)
     }
 
+    /// Whether the application has applied this decree before, in this run or an earlier one.
+    pub(crate) fn has_applied(&self, decree: Decree) -> bool {
+        decree.0 <= self.applied.load(SeqCst)
+    }
+
     /// Whether the file lacks an applied decree.
     pub(crate) fn has_news(&self) -> bool {
         self.applied.load(SeqCst) > self.written.load(SeqCst)

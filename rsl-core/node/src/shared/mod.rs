@@ -1,6 +1,7 @@
 //! What the loop of a node shares with the threads of the application.
 
 mod admission;
+mod agreed;
 mod breadcrumb;
 mod callbacks;
 mod checksums;
@@ -20,6 +21,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use self::admission::{Admission, Grouping, Stopwatch};
+pub use self::agreed::AgreedDigest;
+pub(crate) use self::agreed::Agreement;
 pub(crate) use self::breadcrumb::Breadcrumb;
 pub use self::callbacks::{CallbackLock, Inside};
 pub use self::checksums::samples_differ;
@@ -30,7 +33,7 @@ pub(crate) use self::history::History;
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};
 pub(crate) use self::service::{Applied, DIGESTS};
-pub use self::service::{ServiceState, Traits};
+pub use self::service::{Checks, ServiceState, Traits};
 pub use self::stored::Stored;
 pub(crate) use self::trail::{PARTS, Span, Trail, span_of};
 use crate::engine::{Command, StopReason, Write};
@@ -161,7 +164,7 @@ impl NodeState {
     }
 
     pub(crate) fn allows_saving(&self) -> bool {
-        self.allows_saving.load(Ordering::SeqCst)
+        self.allows_saving.load(Ordering::SeqCst) && !self.service.is_refuted()
     }
 
     /// Notes that the application cannot continue. The first call returns the reason with which the caller stops the replica.

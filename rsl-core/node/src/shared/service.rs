@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Breadcrumb, Checksums, MajorityClock, Trail};
+use super::{AgreedDigest, Agreement, Breadcrumb, Checksums, MajorityClock, Trail};
 use crate::format::{Repair, Repairs};
 use crate::replicated::{Kind, Position, Rules, Time};
 use crate::types::{Decree, Instant};
@@ -24,6 +24,21 @@ pub struct Traits {
     pub has_digest: bool,
     /// The highest version of the set that it can run.
     pub version: u32,
+}
+
+/// The settings for the checks of an application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checks {
+    /// A checkpoint of a state in memory counts only after a fresh object has loaded it.
+    pub proves_checkpoints: bool,
+    /// The digests of builds below this version do not bind this one.
+    pub digest_since_version: u32,
+}
+
+impl Default for Checks {
+    fn default() -> Checks {
+        Checks { proves_checkpoints: true, digest_since_version: 0 }
+    }
 }
 
 /// What the application has done so far.
@@ -45,6 +60,12 @@ pub(crate) struct Applied {
     pub(crate) digest_took: Duration,
     /// It has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
+    /// The last decree that asked for a digest, and the last one that may have changed the state.
+    pub(crate) checked_at: Decree,
+    pub(crate) changed_at: Decree,
+    /// Its last digest has failed.
+    pub(crate) lacks_digest: bool,
+    pub(crate) agreement: Agreement,
 }
 
 impl Applied {
@@ -58,6 +79,7 @@ impl Applied {
 /// The part of a node for a `Replicated`. With any other application it stays empty.
 #[derive(Debug, Default)]
 pub struct ServiceState {
+    checks: OnceLock<Checks>,
     pub(crate) traits: OnceLock<Traits>,
     pub(crate) applied: Mutex<Applied>,
     /// `None` while too few clocks are known.
@@ -71,12 +93,50 @@ pub struct ServiceState {
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version among the other members that this one hears.
     pub(crate) lowest_version: Mutex<Option<u32>>,
+    /// Why the last checkpoint has failed its proof: here, and at all other members that this one hears.
+    pub(crate) failed_proof: Mutex<Option<String>>,
+    pub(crate) failed_proof_of_others: Mutex<Option<String>>,
 }
 
 impl ServiceState {
     /// Whether the application is a `Replicated`.
     pub fn is_on(&self) -> bool {
         self.traits.get().is_some()
+    }
+
+    /// Takes the settings, before the start.
+    pub fn configure(&self, checks: Checks) {
+        self.checks.get_or_init(|| checks);
+    }
+
+    pub(crate) fn checks(&self) -> Checks {
+        self.checks.get().copied().unwrap_or_default()
+    }
+
+    /// Whether this build must have an agreed digest too. It cannot know how a newer one computes its digest [V7-58].
+    pub(crate) fn is_bound_by(&self, agreed: AgreedDigest) -> bool {
+        let versions = |traits: &Traits| self.checks().digest_since_version..=traits.version;
+        self.traits
+            .get()
+            .is_some_and(|traits| traits.has_digest && versions(traits).contains(&agreed.version))
+    }
+
+    /// The newest decree at which the state has had the agreed digest. `None` if the application gives no digests.
+    pub(crate) fn reproduced(&self, applied: &Applied) -> Option<Decree> {
+        let has_digest = self.traits.get().is_some_and(|traits| traits.has_digest) && !applied.lacks_digest;
+        has_digest.then(|| {
+            if applied.agreement.refuted.is_some() { Decree::ZERO } else { applied.agreement.reproduced }
+        })
+    }
+
+    /// Whether the state lacks a digest that the log has.
+    pub(crate) fn is_refuted(&self) -> bool {
+        self.applied.lock().agreement.refuted.is_some()
+    }
+
+    /// Why the leader waits for a checkpoint in vain, if it does. `saves_here`: it makes its own.
+    pub fn failed_proof(&self, saves_here: bool) -> Option<String> {
+        if saves_here { &self.failed_proof } else { &self.failed_proof_of_others }.lock().clone()
     }
 
     pub(crate) fn attach(&self, traits: Traits) {
@@ -108,6 +168,15 @@ impl ServiceState {
         }
         let skips: Vec<Position> = vote.request_slices().filter_map(Kind::skip_in).collect();
         !skips.is_empty() && self.repairs.lock().add_skips(&skips)
+    }
+
+    /// Takes the digests that a vote of the log records, before a replay gets to their decrees.
+    pub(crate) fn note_agreed(&self, vote: &Vote) {
+        for agreed in
+            vote.request_slices().filter_map(Kind::agreed_in).filter(|agreed| self.is_bound_by(*agreed))
+        {
+            self.applied.lock().agreement.expect(agreed);
+        }
     }
 
     /// The commands of this decree that are skipped.

@@ -167,7 +167,9 @@ impl Engine {
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.checkpoints.stops_execution();
+            // Without a state a save waits for ever, and there is no execution for it to stop.
+            let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
+            let is_able = self.cx.votes && !self.cx.waits_for_state() && !is_saving;
             let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
             if is_able && !yields && !is_led && self.lease.bound_until(&self.cx).is_none() {
                 self.checkpoints.cancel_automatic_save();

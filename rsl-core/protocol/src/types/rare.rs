@@ -109,6 +109,8 @@ branches! {
     VersionRaised,
     /// A replica stops, because it differs from a majority.
     StoppedForDifference,
+    /// A replica stops, because the log has another digest.
+    Refuted,
     /// A repair ends with the state of another member.
     StateTaken,
     /// The members agree to skip a command.

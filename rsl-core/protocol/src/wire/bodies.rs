@@ -147,6 +147,12 @@ bodies! {
         pub skips: Vec<CommandPosition>,
         /// The command that it has not applied and waits to skip.
         pub waits_to_skip: Option<CommandPosition>,
+        /// The newest decree at which its state has had the digest in the log, or 0. `None` if it gives no digests.
+        pub reproduced: Option<Decree>,
+        /// Its newest checkpoint of a state in memory.
+        pub checkpoint: Option<Decree>,
+        /// Why the last one that it has saved has failed its proof.
+        pub failed_proof: Option<Bytes>,
     }
 
     /// The result of a member's check of the receiver: why it refuses the receiver, and what it remembers of its directory [V7-27].

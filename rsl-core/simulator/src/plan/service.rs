@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use rsl_core_node::replicated::Objects;
+
 use super::{Fault, Plan};
 use crate::disk::Loss;
 use crate::rng::Rng;
+use crate::service::Flaw;
 
 /// The features of the service. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,6 +33,10 @@ pub(crate) struct Service {
     pub(crate) has_digest: bool,
     pub(crate) has_versions: bool,
     pub(crate) stops_for_answers: bool,
+    /// Each of its versions has another digest.
+    pub(crate) changes_digest: bool,
+    /// What its factory makes, which decides where a checkpoint is proved.
+    pub(crate) objects: Objects,
     /// The node whose clock is wrong at times.
     pub(crate) bad_clock: Option<usize>,
     pub(crate) incident: Option<Incident>,
@@ -48,6 +55,8 @@ pub(crate) enum Incident {
     NeedlessRepair,
     /// An earlier release has written a time that is a year ahead.
     TimeAhead,
+    /// A build with a flaw is rolled out and back, again and again.
+    BadRelease(Flaw),
 }
 
 impl Plan {
@@ -125,6 +134,20 @@ impl Plan {
             }
             self.faults.retain(|(_, fault)| fault.is_mild());
             self.frail.clear();
+        }
+        let dice = &mut Rng::new(self.seed, 74);
+        (service.changes_digest, service.objects) =
+            (dice.chance(300), dice.pick(&[Objects::MayShare, Objects::Separate]));
+        if service.incident.is_none()
+            && !service.stores_state
+            && !self.models.contains(&true)
+            && dice.chance(400)
+        {
+            let flaw = dice.pick(&[Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays]);
+            service.incident = Some(Incident::BadRelease(flaw));
+            // Only a digest shows a spoiled state, and no `Replicated` asks for a checkpoint during a replay.
+            service.has_digest |= flaw != Flaw::SavesWhatNobodyLoads;
+            (service.has_versions, service.changes_digest, service.saves_like_ported) = (false, false, false);
         }
         // A sole voter is a majority, and a change of the members may leave one.
         let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());

@@ -6,7 +6,7 @@ use rsl_core_node::replicated::{self, Application, Batch, Notes, Position, Snaps
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::checksum;
 
-use super::{Build, POISON, STRAY, Store};
+use super::{Build, Flaw, POISON, STRAY, Store};
 use crate::app::App;
 
 /// One of so many commands sets the alarm, for at most so many microseconds.
@@ -26,6 +26,8 @@ pub(super) struct Data {
     missing: u64,
     /// A command has gone its own way at a member. Only the digest for the other members shows it.
     pub(super) has_strayed: bool,
+    /// The same for the work of a bad build.
+    pub(super) is_spoiled: bool,
 }
 
 impl Data {
@@ -50,9 +52,13 @@ impl Data {
         self.app.hash.to_le_bytes().to_vec()
     }
 
-    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, build: &Build, into: &mut dyn Write) -> io::Result<()> {
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
-        into.write_all(&[self.has_strayed.into()])?;
+        let is_spoiled = self.is_spoiled || build.has(Flaw::Saves);
+        into.write_all(&[u8::from(self.has_strayed) | u8::from(is_spoiled) << 1])?;
+        if build.has(Flaw::SavesWhatNobodyLoads) {
+            return Ok(());
+        }
         self.app.save(into)
     }
 
@@ -60,8 +66,8 @@ impl Data {
         let mut numbers = [[0; 8]; 4];
         from.read_exact(numbers.as_flattened_mut())?;
         let [time, alarm, rung, missing] = numbers.map(u64::from_le_bytes);
-        let mut strayed = [0];
-        from.read_exact(&mut strayed)?;
+        let mut marks = [0];
+        from.read_exact(&mut marks)?;
         let app = App::load(from).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Data {
             app,
@@ -69,7 +75,8 @@ impl Data {
             alarm: (alarm > 0).then_some(Time(alarm)),
             rung,
             missing,
-            has_strayed: strayed != [0],
+            has_strayed: marks[0] & 1 != 0,
+            is_spoiled: marks[0] & 2 != 0,
         })
     }
 }
@@ -112,8 +119,8 @@ impl Application for Model {
     fn digest(&self) -> io::Result<u64> {
         let data = self.read()?;
         let has_strayed = data.has_strayed && !self.build.mended.is_at(Decree(data.app.last_seq));
-        // Each version has a way of its own to compute it.
-        let rest = [has_strayed.into(), self.build.version.into(), 0, 0];
+        let way = if self.build.changes_digest { self.build.version } else { 0 };
+        let rest = [has_strayed.into(), way.into(), data.is_spoiled.into(), 0];
         Ok(checksum(
             [data.app.digest(), data.numbers(), rest]
                 .map(|part| part.map(u64::to_le_bytes))
@@ -131,6 +138,8 @@ impl Application for Model {
                 return Err(io::Error::other("poison"));
             }
             let mut answer = data.execute(command, at, self.is_timed);
+            data.is_spoiled |=
+                self.build.flaw.is_some_and(|(flaw, past)| flaw == Flaw::Replays && at.decree <= past);
             if command.starts_with(STRAY) && self.build.strays && !self.build.mended.is_done() {
                 data.has_strayed = true;
                 answer.push(1);
@@ -148,19 +157,20 @@ impl Application for Model {
         if !self.has_snapshots {
             return Ok(None);
         }
-        let data = self.read()?.clone();
-        Ok(Some(Box::new(move |into| data.save(into))))
+        let (data, build) = (self.read()?.clone(), self.build.clone());
+        Ok(Some(Box::new(move |into| data.save(&build, into))))
     }
 
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-        self.read()?.save(into)
+        self.read()?.save(&self.build, into)
     }
 
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
         self.store.iter().for_each(Store::begin_load);
         // The old state is gone before the new one proves readable.
         self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
-        let whole = Data::load(from)?;
+        let mut whole = Data::load(from)?;
+        whole.is_spoiled |= self.build.has(Flaw::Loads);
         self.commit(Data { app: whole.app.clone(), missing: 1, ..Data::default() }, Notes::default())?;
         self.commit(whole, Notes::default())
     }

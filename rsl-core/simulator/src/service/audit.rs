@@ -86,7 +86,12 @@ impl Audit {
             (Kind::Command, Done::Applied(_))
             | (Kind::Checkpoint, Done::Checkpoint)
             | (
-                Kind::Alarm | Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime | Kind::Skip(_),
+                Kind::Alarm
+                | Kind::Check { .. }
+                | Kind::Version(_)
+                | Kind::ResetTime
+                | Kind::Skip(_)
+                | Kind::Agreed(_),
                 Done::Alarm,
             ) => Ok(()),
             (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rsl_core_node::replicated::Objects;
 use rsl_core_protocol::types::Decree;
 
-use crate::plan::Plan;
+use crate::plan::{Plan, Service};
 
 /// The highest version of a service.
 pub(crate) const NEWEST: u32 = 3;
@@ -32,8 +33,23 @@ impl Mended {
     }
 }
 
+/// What a bad build gets wrong. All but one of these spoil the state, which only its digest shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    Saves,
+    SavesWhatNobodyLoads,
+    Loads,
+    /// It gives the commands from before its release another meaning.
+    Replays,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Build {
+    /// With the last decree before its release.
+    pub(crate) flaw: Option<(Flaw, Decree)>,
+    /// Each version computes the digest in its own way, and its operator says so.
+    pub(crate) changes_digest: bool,
+    pub(crate) objects: Objects,
     pub(crate) version: u32,
     pub(crate) has_digest: bool,
     pub(crate) fails_at_poison: bool,
@@ -43,7 +59,8 @@ pub(crate) struct Build {
 
 impl Build {
     pub(crate) fn first(plan: &Plan, mended: &Mended) -> Build {
-        Build { has_digest: plan.service.has_digest, mended: mended.clone(), ..Build::default() }
+        let Service { has_digest, changes_digest, objects, .. } = plan.service;
+        Build { has_digest, changes_digest, objects, mended: mended.clone(), ..Build::default() }
     }
 
     pub(crate) fn newest(plan: &Plan) -> Build {
@@ -51,6 +68,10 @@ impl Build {
             version: if plan.service.has_versions { NEWEST } else { 0 },
             ..Build::first(plan, &Mended::default())
         }
+    }
+
+    pub(super) fn has(&self, flaw: Flaw) -> bool {
+        self.flaw.is_some_and(|(own, _)| own == flaw)
     }
 
     /// Whether a member that ends with this message may do so for its program.

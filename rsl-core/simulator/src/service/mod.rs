@@ -14,16 +14,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rsl_core_node::ServiceState;
 use rsl_core_node::replicated::{
     Alarm, Callers, Clients, Core, Create, Done, Ended, Host, Rules, Snapshot, Time, load_head,
 };
+use rsl_core_node::{Proof, ServiceState};
 use rsl_core_protocol::types::{Decree, Instant, SetId};
 use rsl_core_protocol::wire::{Vote, checksum};
 use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
-pub(crate) use build::{Build, Mended, NEWEST, POISON, STRAY, without_version};
+pub(crate) use build::{Build, Flaw, Mended, NEWEST, POISON, STRAY, without_version};
 pub(crate) use population::{Population, Submission, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
 
@@ -107,7 +107,7 @@ impl fmt::Debug for Service {
 
 impl Service {
     pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool, build: &Build) -> Service {
-        let build = build.clone();
+        let (build, objects) = (build.clone(), build.objects);
         let create: Create<Model> = Box::new(move || Model {
             data: Data::default(),
             store: None,
@@ -117,7 +117,7 @@ impl Service {
             version: 0,
         });
         Service {
-            core: Core::new(create(), Some(create), 0),
+            core: Core::new(create(), Some(create), 0).with_objects(objects),
             timer: Mutex::default(),
             shared: Arc::default(),
         }
@@ -181,6 +181,10 @@ impl Service {
         self.core.snapshot()
     }
 
+    pub(crate) fn proof(&self) -> Option<Proof> {
+        self.core.proof()
+    }
+
     pub(crate) fn notify_status(&self, is_primary: bool) {
         if is_primary {
             lock(&self.timer).has_changed |= self.core.keeps_time();
@@ -215,7 +219,11 @@ impl Service {
         self.core.state().application().data.has_strayed
     }
 
-    /// Covers the application, the time, the rules and the clients, but not that mark. An empty service has that of an empty `App`.
+    pub(crate) fn is_spoiled(&self) -> bool {
+        self.core.state().application().data.is_spoiled
+    }
+
+    /// Covers the application, the time, the rules and the clients, but not those marks. An empty service has that of an empty `App`.
     pub(crate) fn digest(&self) -> [u64; 4] {
         let state = self.core.state();
         digest(&state.application().data, state.time(), state.rules(), &self.core.clients())
@@ -225,7 +233,7 @@ impl Service {
 /// The digest of the service that has saved these bytes. `None` when any of them is wrong.
 pub(crate) fn digest_of_saved(from: &mut dyn Read) -> Option<[u64; 4]> {
     let (rules, clients, time) = load_head(from).ok()?;
-    Some(digest(&Data::load(from).ok()?, time, &rules, &clients))
+    Some(digest(&Data::load(from).ok().filter(|data| !data.is_spoiled)?, time, &rules, &clients))
 }
 
 fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {

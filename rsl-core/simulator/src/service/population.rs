@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rsl_core_node::replicated::{
     Admission, Done, Failure, Kind, Next, Position, Request, RequestId, Retries, Time, TooEarly,
 };
-use rsl_core_protocol::types::Instant;
+use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::audit::{Audit, Check};
@@ -31,7 +31,7 @@ const MAX_AHEAD: u64 = 60_000_000;
 /// Whether the library has made this request by itself.
 pub(crate) fn is_of_library(request: &[u8]) -> bool {
     Request::parse(request).is_ok_and(|request| match request.kind {
-        Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime | Kind::Skip(_) => true,
+        Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime | Kind::Skip(_) | Kind::Agreed(_) => true,
         kind => kind == Kind::Checkpoint && request.command.is_empty(),
     })
 }
@@ -88,6 +88,8 @@ pub(crate) struct Population {
     wrong_clock: (bool, Instant),
     /// Where the mistake of an incident is in the log.
     pub(crate) planted: BTreeSet<Position>,
+    /// The decrees whose digests are in the log, each with the decree of that entry.
+    pub(crate) agreed: BTreeMap<Decree, Decree>,
     forwarded: Vec<Forwarded>,
     /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
     by_token: BTreeMap<u64, usize>,
@@ -107,6 +109,7 @@ impl Population {
             bad_clock: None,
             wrong_clock: Default::default(),
             planted: BTreeSet::new(),
+            agreed: BTreeMap::new(),
             forwarded: Vec::new(),
             by_token: BTreeMap::new(),
             by_request: BTreeMap::new(),
@@ -247,6 +250,9 @@ impl Population {
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(&executed.outcomes) {
             if [POISON, STRAY].iter().any(|start| payload_of(request).starts_with(*start)) {
                 self.planted.insert(Position { decree: vote.decree(), index });
+            }
+            if let Ok(Request { kind: Kind::Agreed(agreed), .. }) = Request::parse(request) {
+                self.agreed.entry(agreed.decree).or_insert(vote.decree());
             }
             self.repeats_executed += u64::from(matches!(done, Done::Repeated(_)));
             if let Done::Applied(_) = done

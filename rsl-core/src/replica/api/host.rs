@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::state_machine::{Snapshot, StateMachine, StateReader};
 use crate::engine::{Event, StopReason};
 use crate::format::FileName;
-use crate::node::{Cookie, Executor, Host, Notification, Refused};
+use crate::node::{Cookie, Executor, Host, Notification, Proof, Refused};
 use crate::replica::shared::Shared;
 use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::Decree;
@@ -64,6 +64,10 @@ impl Host for MachineHost<'_> {
 
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         self.machine.snapshot()
+    }
+
+    fn proof(&self) -> Option<Proof> {
+        self.machine.checkpoint_proof()
     }
 
     fn notify(&self, notification: Notification) {

@@ -198,6 +198,12 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// The proof for a checkpoint of the present state.
+    #[doc(hidden)]
+    fn checkpoint_proof(&self) -> Option<crate::node::Proof> {
+        None
+    }
+
     /// Executes a fast read. The state is as new as the read needs it.
     fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {
         let _ = (request, cookie);

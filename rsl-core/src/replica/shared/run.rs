@@ -175,6 +175,10 @@ impl Shared {
         let (config, clock) = (&setup.config, Clock::start());
         let admission = Admission::new(config.queue_limit.as_bytes(), config.max_vote_len()).timed_by(clock);
         let state = Arc::new(NodeState::new(admission, config.execution_queue_limit().as_bytes(), callbacks));
+        state.service.configure(crate::node::Checks {
+            proves_checkpoints: config.prove_checkpoints,
+            digest_since_version: config.digest_since_version,
+        });
         Shared {
             node: setup.node.clone(),
             config: config.clone(),

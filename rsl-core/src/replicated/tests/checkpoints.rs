@@ -15,8 +15,11 @@ struct Saves {
 
 impl Saves {
     fn save(&self, texts: &Texts, into: &mut dyn Write) -> io::Result<()> {
-        self.begun.fetch_add(1, Ordering::SeqCst);
-        drop(self.gate.read());
+        // The library also saves an empty object, to see that the objects share nothing.
+        if !texts.0.is_empty() {
+            self.begun.fetch_add(1, Ordering::SeqCst);
+            drop(self.gate.read());
+        }
         texts.save(into)
     }
 }

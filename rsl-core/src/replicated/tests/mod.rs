@@ -1,6 +1,7 @@
 //! Whole sets in one process.
 
 mod anywhere;
+mod builds;
 mod changes;
 mod checkpoints;
 mod election_delay;
@@ -369,9 +370,10 @@ impl Application for Troubled {
 /// A command that no replica could read is refused where it is written.
 #[test]
 fn unreadable_commands_are_not_replicated() {
-    super::request::encode(Kind::Command, None, &OneWay("command"), u64::MAX).unwrap_err();
+    super::request::encode(Kind::Command, None, &OneWay("command"), u64::MAX, true).unwrap_err();
     let id = RequestId { client: 1, number: 1 };
-    let request = super::request::encode(Kind::Numbered(id), None, &"command".to_owned(), u64::MAX).unwrap();
+    let request =
+        super::request::encode(Kind::Numbered(id), None, &"command".to_owned(), u64::MAX, true).unwrap();
     assert!(request.ends_with(b"command"));
 }
 
@@ -383,7 +385,8 @@ async fn a_troubled_application_hangs_no_call() {
     let has_failed = Arc::new(AtomicBool::new(false));
     let for_application = Arc::clone(&has_failed);
     let create = move || Troubled(Arc::clone(&for_application));
-    let only = [Replicated::start(settings, create).await.unwrap()];
+    let only =
+        [Replicated::start(settings.setup(|setup| setup.prove_checkpoints(false)), create).await.unwrap()];
     leader(&only).await;
     let [only] = only;
     let id = RequestId { client: 1, number: 1 };

@@ -108,7 +108,7 @@ async fn a_logged_repeat_is_executed_as_by_earlier_releases() {
     write_all(&only, 0..1).await;
     write_all(&only, 1..=MANY).await;
     for client in [MANY, 0] {
-        only.submit(encode(Kind::Numbered(first_of(client)), None, &(), u64::MAX).unwrap(), cookie_of)
+        only.submit(encode(Kind::Numbered(first_of(client)), None, &(), u64::MAX, true).unwrap(), cookie_of)
             .unwrap()
             .await
             .unwrap();

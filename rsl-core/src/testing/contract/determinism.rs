@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::{Duration, SystemTime};
 
-use super::recording::{Recording, SECOND, Step, other_answer};
+use super::recording::{OTHER_DIGEST, Recording, SECOND, Step, other_answer};
 use crate::node::replicated::Time;
 use crate::replicated::Replicable;
 use crate::testing::Flaw;
@@ -35,7 +35,11 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
                 Some(Flaw::AnswersDiffer(format!("in batch {batch} {other}")))
             })
         };
-        state.or_else(answer).map_or(Ok(()), |flaw| Err(flaw.at(when)))
+        let digest = || {
+            let (batch, _) = pairs().find(|(_, (first, second))| first.digest != second.digest)?;
+            Some(Flaw::NotDeterministic(format!("batch {batch} leads to {OTHER_DIGEST}")))
+        };
+        state.or_else(answer).or_else(digest).map_or(Ok(()), |flaw| Err(flaw.at(when)))
     }
 
     /// Records the run with all times moved, so that the machine's clock passes the first alarm between this run and a later one. An

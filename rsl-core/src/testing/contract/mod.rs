@@ -8,12 +8,14 @@
 //! | `recording` | the batches, their results, and the comparison of another run with them |
 //! | `determinism` | plain repeats, also at a later moment |
 //! | `loads` | `save`, `snapshot`, `load`, and the alarm after them |
+//! | `history` | a run in a file, for another process or build |
 //! | `crashes` | restarts and crashes of a store |
 //! | `files` | the files of a store, as a crash would leave them |
 
 mod crashes;
 mod determinism;
 mod files;
+mod history;
 mod loads;
 mod recording;
 mod subject;
@@ -21,7 +23,8 @@ mod subject;
 use std::fmt::Debug;
 
 use super::Flaw;
-use crate::replicated::{Codec as _, Replicable};
+use crate::replicated::{Codec, Replicable};
+pub(super) use history::{check_history, record_history};
 pub(super) use recording::COMMANDS;
 use recording::Recording;
 pub(super) use subject::Origin;
@@ -32,12 +35,7 @@ pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     commands: &[A::Command],
     view: &dyn Fn(&A) -> V,
 ) -> Result<(), Flaw> {
-    let encode = |command: &A::Command| {
-        let mut bytes = Vec::new();
-        command.encode(&mut bytes).unwrap_or_else(|error| panic!("a command cannot be encoded: {error}"));
-        bytes
-    };
-    let commands: Vec<_> = commands.iter().map(encode).collect();
+    let commands = encoded(commands);
     let recording = Recording::first(origin, &commands, view)?;
     recording.repeat_at_once()?;
     let before_alarm = recording.just_before_alarm()?;
@@ -47,6 +45,16 @@ pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     (0..repeats).try_for_each(|_| recording.repeat_later())?;
     before_alarm.iter().try_for_each(Recording::repeat_later)?;
     disturbed
+}
+
+fn encoded(commands: &[impl Codec]) -> Vec<Vec<u8>> {
+    let encode = |command| {
+        let mut bytes = Vec::new();
+        Codec::encode(command, &mut bytes)
+            .unwrap_or_else(|error| panic!("a command cannot be encoded: {error}"));
+        bytes
+    };
+    commands.iter().map(encode).collect()
 }
 
 /// The order matters: each check relies on the clauses before it.

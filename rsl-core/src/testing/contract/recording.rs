@@ -25,12 +25,15 @@ pub(super) const SECOND: u64 = 1_000_000;
 /// An alarm beyond a month may stand for "never", so no batch has its time.
 const FARTHEST: u64 = 31 * 86_400 * SECOND;
 
+pub(super) const OTHER_DIGEST: &str = "another digest, although the view shows the same";
+
 /// A batch, and what the application made of it.
 pub(super) struct Step<V> {
     pub(super) vote: Vote,
     pub(super) time: Time,
     pub(super) answers: Answers,
     pub(super) view: V,
+    pub(super) digest: Option<u64>,
     pub(super) alarm: Option<Time>,
 }
 
@@ -128,7 +131,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
                 .and_then(|answers| origin.check_notes(&subject, batch).map(|()| answers))
                 .map_err(|flaw| flaw.at(&format!("in batch {batch}")))?;
             let (view, alarm) = (subject.core.read(view), subject.core.alarm());
-            steps.push(Step { vote, time, answers, view, alarm });
+            steps.push(Step { vote, time, answers, view, digest: subject.digest(), alarm });
         }
         let later = SystemTime::now() + Duration::from_secs(1);
         Ok(Recording { origin, commands, view, steps, took: begun.elapsed(), later })
@@ -146,14 +149,21 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
 
     /// Compares a subject's state with that at a position.
     pub(super) fn compare(&self, subject: &Subject<A>, at: usize) -> Result<(), String> {
-        let Some(Step { view: expected, .. }) = self.steps[..at].last() else { return Ok(()) };
+        let Some(Step { view: expected, digest, .. }) = self.steps[..at].last() else { return Ok(()) };
         let found = caught(|| subject.core.read(self.view))?;
-        if found == *expected { Ok(()) } else { Err(format!("{expected:?} comes back as {found:?}")) }
+        if found != *expected {
+            return Err(format!("{expected:?} comes back as {found:?}"));
+        }
+        if subject.digest() == *digest {
+            Ok(())
+        } else {
+            Err(format!("the state comes back with {OTHER_DIGEST}"))
+        }
     }
 
     /// Applies the batches between two positions, and compares each result.
     pub(super) fn follow(&self, subject: &Subject<A>, from: usize, to: usize) -> Result<(), String> {
-        for (batch, Step { vote, answers, view, .. }) in (from + 1..).zip(&self.steps[from..to]) {
+        for (batch, Step { vote, answers, view, digest, .. }) in (from + 1..).zip(&self.steps[from..to]) {
             let answered = call(|| subject.core.execute(vote, || ()))
                 .map_err(|why| format!("batch {batch} fails: {why}"))?;
             let found = caught(|| subject.core.read(self.view))?;
@@ -162,6 +172,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
             }
             if let Some(other) = other_answer::<A::Answer>(answers, &answered) {
                 return Err(format!("in batch {batch} {other}"));
+            } else if subject.digest() != *digest {
+                return Err(format!("batch {batch} leads to {OTHER_DIGEST}"));
             }
         }
         Ok(())

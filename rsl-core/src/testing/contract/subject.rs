@@ -62,6 +62,10 @@ impl<A: Replicable> Subject<A> {
         call(|| self.core.sync()).map_err(|why| Flaw::SyncNotDurable(format!("it fails: {why}")))
     }
 
+    pub(super) fn digest(&self) -> Option<u64> {
+        call(|| Ok(self.core.digest())).ok().flatten()
+    }
+
     pub(super) fn save(&self) -> Result<Vec<u8>, Flaw> {
         call(|| self.core.save()).map_err(|why| Flaw::LoadDiffers(format!("the save fails: {why}")))
     }

@@ -1,6 +1,6 @@
 //! Which members have given other answers than this one, or have another state [V7-49].
 //!
-//! Only members with the same version of the application are compared: the next one may encode both in another way.
+//! Only members with the same version of the application are compared here. The digests in the log compare a newer one [V7-58].
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,9 @@ impl Comparison {
     fn first_of(&self, difference: Difference, applied: &Applied) -> Option<CommandPosition> {
         let span = match difference {
             Difference::Theirs(member, _) | Difference::Undecided(member, _) => self.span_of(member),
-            Difference::Own(_) => self.spans.values().copied().min_by_key(|(_, to)| *to),
+            Difference::Own(_) | Difference::Refuted(_) => {
+                self.spans.values().copied().min_by_key(|(_, to)| *to)
+            }
         };
         applied.trail.only(span?)
     }
@@ -138,9 +140,16 @@ impl<C: Consensus> ReplicaNode<C> {
         // A member that was away may have applied a command that the others have skipped since [V7-52].
         let unskipped =
             skips.iter().find(|skip| skip.decree <= applied.decree && !applied.rules.skipped.contains(skip));
-        let of_state = unskipped.map(|skip| Difference::Own((skip.decree, skip.decree))).or_else(|| {
-            comparison.judge_states(now, (own, applied.digests.make_contiguous()), members, &reports)
-        });
+        let refuted = applied.agreement.refuted.map(Difference::Refuted);
+        let of_state =
+            unskipped.map(|skip| Difference::Own((skip.decree, skip.decree))).or(refuted).or_else(|| {
+                comparison
+                    .judge_states(now, (own, applied.digests.make_contiguous()), members, &reports)
+                    // The log will say the same, and that stop ends with a better build.
+                    .filter(|difference| {
+                        !(self.service.is_unconfirmed && matches!(difference, Difference::Own(_)))
+                    })
+            });
         of_answers
             .into_iter()
             .chain(of_state.map(|difference| Finding::of(Subject::State, difference)))

@@ -1,4 +1,4 @@
-//! The requests that the library itself submits at the primary: for digests, for a higher version of the set, and for a reset of its
+//! The requests that the library itself submits at the primary: for digests and their record, for a higher version of the set, and for a reset of its
 //! time [V7-49] [V7-51] [V7-53].
 
 use std::time::Duration;
@@ -6,20 +6,25 @@ use std::time::Duration;
 use crate::engine::Consensus;
 use crate::node::ReplicaNode;
 use crate::replicated::{Kind, Time};
-use crate::shared::{Cookie, Grouping};
-use crate::types::{Instant, MemberId};
+use crate::shared::{AgreedDigest, Cookie, Grouping};
+use crate::types::{Decree, Instant, MemberId};
 
 /// The shortest pause between two digests. It grows so that they take a hundredth of the time at most.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 const CHECK_SHARE: u32 = 100;
-/// The pause before the version is asked for again. The request may have been lost.
-const VERSION_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a version or an agreed digest is submitted again. The request may have been lost.
+const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The version that all members have, if the set has a lower one.
     higher_version: Option<u32>,
     version_at: Instant,
+    /// The agreed digest that all members have to reproduce before that.
+    to_reproduce: Option<Decree>,
+    /// The digest that the log lacks, and the one that was submitted last, with the time.
+    unrecorded: Option<AgreedDigest>,
+    submitted: (AgreedDigest, Instant),
     /// The state has changed since the last digests.
     is_unchecked: bool,
     /// A member has loaded its state since then.
@@ -28,8 +33,9 @@ pub(super) struct Leading {
 }
 
 impl Leading {
-    pub(super) const fn note_new_process(&mut self) {
-        self.has_new_process = true;
+    pub(super) fn note_new_process(&mut self, now: Instant) {
+        (self.has_new_process, self.to_reproduce) = (true, None);
+        self.check_at = self.check_at.min(now + CHECK_PAUSE);
     }
 }
 
@@ -60,10 +66,29 @@ impl<C: Consensus> ReplicaNode<C> {
             && !self.summaries.members.nodes.is_empty();
         // The oldest releases end at a request that has no command.
         let are_all_able = !service.connected.iter().any(|member| self.links.is_earlier_release(*member));
-        let (applied, leading) = (shared.applied.lock(), &mut self.service.leading);
-        leading.higher_version = (are_all_known && lowest > applied.rules.version).then_some(lowest);
-        leading.is_unchecked =
-            traits.has_digest && are_all_able && (applied.is_unchecked || leading.has_new_process);
+        let unrecorded =
+            (are_all_able && self.state.admission.is_open()).then(|| self.unrecorded_digest()).flatten();
+        let applied = shared.applied.lock();
+        let reports = || self.others().filter_map(|member| service.report_of(member));
+        let to_reproduce = (are_all_known && lowest > applied.rules.version).then(|| {
+            service
+                .leading
+                .to_reproduce
+                .unwrap_or(applied.agreement.newest.decree.max(applied.agreement.expected.decree))
+        });
+        let reproduced =
+            reports().filter_map(|report| report.reproduced).chain(shared.reproduced(&applied)).min();
+        let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
+        // A restart can check a checkpoint only against a digest that comes after it.
+        let own = self.files.current_checkpoint().filter(|_| !self.state.stored.is_on());
+        let saved = reports().filter_map(|report| report.checkpoint).chain(own).max();
+        let is_wanted = applied.is_unchecked
+            || !is_reproduced
+            || saved.is_some_and(|at| at >= applied.checked_at.max(Decree(1)));
+        let leading = &mut self.service.leading;
+        (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
+        leading.higher_version = (to_reproduce.is_some() && is_reproduced).then_some(lowest);
+        leading.is_unchecked = traits.has_digest && are_all_able && (is_wanted || leading.has_new_process);
     }
 
     /// It runs in every turn, so that a new primary raises the version at once.
@@ -73,7 +98,14 @@ impl<C: Consensus> ReplicaNode<C> {
             && self.submit_own(Kind::Version(version), None).is_ok()
         {
             (self.service.leading.higher_version, self.service.leading.version_at) =
-                (None, now + VERSION_PAUSE);
+                (None, now + REPEAT_PAUSE);
+        }
+        let (last, again_at) = self.service.leading.submitted;
+        if let Some(agreed) = self.service.leading.unrecorded.take()
+            && (agreed != last || now >= again_at)
+            && self.submit_own(Kind::Agreed(agreed), None).is_ok()
+        {
+            self.service.leading.submitted = (agreed, now + REPEAT_PAUSE);
         }
         if self.service.leading.is_unchecked
             && now >= self.service.leading.check_at

@@ -3,11 +3,13 @@
 //! | file | job |
 //! |---|---|
 //! | this one | the reports: when they leave, and which ones count |
+//! | `agreement` | the digests in the log, and what waits for them |
 //! | `comparison` | which members have other answers or another state |
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
 //! | `repairs` | an operator's orders: take another state, skip a command |
 //! | `time` | the clock of the majority |
 
+mod agreement;
 mod comparison;
 mod leading;
 mod repairs;
@@ -17,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
+use self::agreement::Confirmation;
 use self::comparison::Comparison;
 use self::leading::Leading;
 use self::repairs::Repairing;
@@ -40,6 +43,8 @@ const OVERDUE: Duration = REPEAT.saturating_add(Duration::from_secs(3));
 const STEP: Duration = Duration::from_millis(100);
 /// About so many checksums of the answers are sent, so that a report fits into one Ethernet frame.
 const SAMPLE: usize = 32;
+/// So many characters of the reason for a failed proof are sent.
+const REASON: usize = 400;
 
 /// What an operator asks of the service at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +91,7 @@ struct Sent {
     clock: Offset,
     /// It has named the clock of a majority.
     has_majority: bool,
+    has_failed_proof: bool,
 }
 
 #[derive(Debug)]
@@ -102,6 +108,11 @@ pub(super) struct Service {
     /// The wall clock at the last look.
     clock: Offset,
     comparison: Comparison,
+    confirmation: Confirmation,
+    /// The engine was told to withhold checkpoints for it.
+    is_unconfirmed: bool,
+    /// The last look at which the set was serving, or the first look.
+    served_at: Option<Instant>,
     leading: Leading,
     repairing: Repairing,
     skew: Skew,
@@ -118,6 +129,9 @@ impl Service {
             has_news: true,
             clock: Offset::default(),
             comparison: Comparison::default(),
+            confirmation: Confirmation::default(),
+            is_unconfirmed: false,
+            served_at: None,
             leading: Leading::default(),
             repairing: Repairing::new(started),
             skew: Skew::default(),
@@ -143,7 +157,8 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_bounded = report.answers.len() <= MAX_CHECKSUMS
             && report.trail.len() <= PARTS + 2
             && report.digests.len() <= DIGESTS
-            && report.skips.len() <= MAX_SKIPS;
+            && report.skips.len() <= MAX_SKIPS
+            && report.failed_proof.as_ref().is_none_or(|why| why.len() <= 4 * REASON);
         if !self.state.service.is_on() || !self.summaries.members.contains(member) || !is_bounded {
             return;
         }
@@ -159,7 +174,7 @@ impl<C: Consensus> ReplicaNode<C> {
             .filter(|known| known.incarnation == report.incarnation);
         if is_peer && known.is_none_or(|known| known.sent_at <= report.sent_at) {
             if known.is_none() {
-                service.leading.note_new_process();
+                service.leading.note_new_process(now);
             }
             service.heard.insert(member, Heard { at: now, report });
         }
@@ -181,6 +196,8 @@ impl<C: Consensus> ReplicaNode<C> {
             self.find_present(now, environment);
             self.watch_clocks(now);
             self.watch_versions();
+            self.watch_confirmation(now);
+            self.note_failed_proofs();
             restart = self.watch_repairs(now, is_due);
             self.send_reports(now, is_due, actions);
         }
@@ -216,6 +233,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_urgent =
             self.service.comparison.has_differences() || self.state.service.repairs.lock().pending.is_some();
         let has_majority = self.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
+        let has_failed_proof = self.state.service.failed_proof.lock().is_some();
         for member in self.service.connected.clone() {
             let Some(incarnation) = self.links.summarized_process(member) else { continue };
             let is_recent =
@@ -225,14 +243,17 @@ impl<C: Consensus> ReplicaNode<C> {
             let has_had_it = |sent: &Sent| {
                 let has_changed = sent.decree != decree
                     || sent.clock.distance(clock) > STEP
-                    || sent.has_majority != has_majority;
+                    || (sent.has_majority, sent.has_failed_proof) != (has_majority, has_failed_proof);
                 let has_news = is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT;
                 sent.incarnation == incarnation && !(is_due && has_news)
             };
             if !self.service.sent.get(&member).is_some_and(has_had_it) {
                 let mut report = self.report(now, Some(member));
                 report.wants_answer = wants_answer;
-                self.service.sent.insert(member, Sent { incarnation, at: now, decree, clock, has_majority });
+                self.service.sent.insert(
+                    member,
+                    Sent { incarnation, at: now, decree, clock, has_majority, has_failed_proof },
+                );
                 actions.push(Action::Send(
                     Destination::Peer(member),
                     Named::ServiceReport(header, report).into(),
@@ -257,6 +278,12 @@ impl<C: Consensus> ReplicaNode<C> {
         report.waits_to_skip = self.awaited_skip().map(|(position, _)| position);
         let (applied, stopped_for) =
             (shared.applied.lock(), identity.and_then(|identity| Some(identity.differs()?.0)));
+        let is_sound = !self.state.progress.lacks_state() && !self.state.differs();
+        report.reproduced =
+            shared.reproduced(&applied).map(|decree| if is_sound { decree } else { Decree::ZERO });
+        report.checkpoint = self.files.current_checkpoint().filter(|_| !self.state.stored.is_on());
+        let shortened = |why: &String| why.chars().take(REASON).collect::<String>().into();
+        report.failed_proof = shared.failed_proof.lock().as_ref().map(shortened);
         if self.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
         }
@@ -265,7 +292,7 @@ impl<C: Consensus> ReplicaNode<C> {
             let span = receiver.and_then(|member| self.service.comparison.span_of(member));
             report.trail = span.map(|span| applied.trail.sample(span)).unwrap_or_default();
         }
-        if stopped_for.is_none() {
+        if stopped_for.is_none() && applied.agreement.refuted.is_none() {
             report.digests.extend(&applied.digests);
         }
         report

@@ -106,7 +106,7 @@ fn own_messages() -> Vec<(Named, Message)> {
         trail: vec![(at, 10)],
         digests: vec![(Decree(11), 12)],
         skips: vec![at],
-        waits_to_skip: None,
+        ..ServiceReport::default()
     };
     let reported = [1, 2, 1, 3, 4, 5, 1, 6, 7, 1, 8, 9, 10, 1, 11, 12, 1, 8, 9];
     let mut all = vec![
@@ -136,8 +136,11 @@ fn own_messages() -> Vec<(Named, Message)> {
             Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
             Message::Prepare(carrier(11, &[1, 5, 6], b"")),
         ),
-        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, b"\0"))),
-        (Named::ServiceAnswer(sender(), report), Message::Prepare(carrier(13, &reported, b"\0"))),
+        (
+            Named::ServiceReport(sender(), report.clone()),
+            Message::Prepare(carrier(12, &reported, b"\0\0\0\0")),
+        ),
+        (Named::ServiceAnswer(sender(), report), Message::Prepare(carrier(13, &reported, b"\0\0\0\0"))),
         (
             Named::MemberNote(
                 sender(),

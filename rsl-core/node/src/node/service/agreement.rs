@@ -1,0 +1,155 @@
+//! Which digest goes into the log, and what a member may do before it has reproduced one [V7-58].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::engine::{Consensus, Event};
+use crate::node::ReplicaNode;
+use crate::shared::AgreedDigest;
+use crate::types::{Decree, Instant, MemberId};
+
+/// A member that has had no primary for so long does not count on an agreement before its first checkpoint.
+const WITHOUT_SERVICE: Duration = Duration::from_secs(3);
+
+/// Whether the state that this run has loaded and replayed is the one that the set has agreed on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Confirmation {
+    /// The member is still catching up.
+    #[default]
+    Early,
+    /// It needs an agreed digest that covers the commands up to this decree.
+    Awaits(Decree),
+    Given,
+}
+
+/// The digest on which the voters agree, with the lowest version that has it. Each voter comes with its version and its digest, as far
+/// as those are known. A newer build counts only in favour, so it never outvotes an older one.
+fn agree(voters: &[(Option<u32>, Option<u64>)]) -> Option<(u64, u32)> {
+    let lowest =
+        voters.iter().filter(|(_, digest)| digest.is_some()).filter_map(|(version, _)| *version).min()?;
+    let has_majority = |candidate: &u64| {
+        let agreeing = voters.iter().filter(|(_, digest)| *digest == Some(*candidate)).count();
+        let others =
+            voters.iter().filter(|(version, digest)| *digest != Some(*candidate) && *version <= Some(lowest));
+        agreeing > others.count()
+    };
+    let candidates = voters.iter().filter(|(version, _)| *version == Some(lowest));
+    candidates.filter_map(|(_, digest)| *digest).find(has_majority).map(|digest| (digest, lowest))
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// The newest digest that the voters agree on, unless the log has it.
+    pub(super) fn unrecorded_digest(&self) -> Option<AgreedDigest> {
+        let (shared, own) = (&self.state.service, self.settings.engine.member);
+        let (version, applied) = (shared.traits.get()?.version, shared.applied.lock());
+        let own_digests = Vec::from_iter(applied.digests.iter().copied());
+        let mut known = BTreeMap::new();
+        for member in &self.service.present {
+            known.extend(
+                self.service.report_of(*member).map(|report| (*member, (report.version, &*report.digests))),
+            );
+        }
+        known.insert(own, (version, &own_digests));
+        let agreed_at = |decree: Decree| {
+            let word = |id| {
+                let (version, digests) = known.get(&id).copied().unzip();
+                (version, digests.and_then(|all| Some(all.iter().find(|(at, _)| *at == decree)?.1)))
+            };
+            let voters = self.summaries.members.nodes.iter().filter(|node| node.is_voting());
+            let (digest, version) = agree(&Vec::from_iter(voters.map(|node| word(node.id))))?;
+            Some(AgreedDigest { decree, digest, version })
+        };
+        let newest = own_digests.iter().rev().find_map(|(decree, _)| agreed_at(*decree))?;
+        newest.replaces(applied.agreement.newest).then_some(newest)
+    }
+
+    /// Lets the member save again once an agreed digest has confirmed all that it has loaded and replayed. Otherwise a build that
+    /// reads the past wrongly would put its state into a checkpoint, which others copy.
+    pub(super) fn watch_confirmation(&mut self, now: Instant) {
+        let shared = &self.state.service;
+        let (reproduced, changed_at) = {
+            let applied = shared.applied.lock();
+            (shared.reproduced(&applied), applied.changed_at)
+        };
+        let progress = &self.state.progress;
+        let is_served = self.core.unready(now).is_none();
+        self.service.served_at = self.service.served_at.filter(|_| !is_served).or(Some(now));
+        if self.service.confirmation == Confirmation::Early && is_served {
+            self.service.confirmation = Confirmation::Awaits(self.core.accepted());
+        }
+        let is_given = match self.service.confirmation {
+            Confirmation::Early => false,
+            Confirmation::Awaits(needed) => {
+                progress.finished() >= needed && reproduced >= Some(needed.min(changed_at))
+            }
+            Confirmation::Given => true,
+        };
+        if is_given {
+            self.service.confirmation = Confirmation::Given;
+        }
+        // Beside an earlier release, or a build without digests, no agreement may ever come.
+        let gives_none = |member: &MemberId| {
+            self.links.is_earlier_release(*member)
+                || self.service.report_of(*member).is_some_and(|report| report.reproduced.is_none())
+        };
+        // Nor does it while the new members of a set need its first checkpoint to make a majority.
+        let is_first_needed = self.files.current_checkpoint().is_none()
+            && self.state.configuration.lock().number > 1
+            && self.service.served_at.is_some_and(|at| now.since(at) >= WITHOUT_SERVICE);
+        let waits = !is_given
+            && reproduced.is_some()
+            && !is_first_needed
+            && !self.state.stored.is_on()
+            && !self.service.connected.iter().any(gives_none);
+        if std::mem::replace(&mut self.service.is_unconfirmed, waits) != waits {
+            self.events.insert(0, Event::WithholdsSaves(waits));
+        }
+    }
+
+    /// Why a rolling upgrade must not continue with the next member.
+    pub(in crate::node) fn awaited_confirmation(&self) -> Option<String> {
+        let shared = &self.state.service;
+        let is_newer =
+            || Some(shared.applied.lock().rules.version) < shared.traits.get().map(|traits| traits.version);
+        (self.service.is_unconfirmed && is_newer()).then(|| {
+            "its build is newer than the set, and has yet to reproduce an agreed digest of the state \
+             (see docs/RECOVERY.md#a-build-reads-the-history-differently)"
+                .to_owned()
+        })
+    }
+
+    /// Tells a caller that waits for a checkpoint when that has failed its proof at all other members.
+    pub(super) fn note_failed_proofs(&self) {
+        let reports =
+            self.service.present.iter().filter_map(|member| Some((member, self.service.report_of(*member)?)));
+        let failures: Option<Vec<_>> =
+            reports.map(|(member, report)| Some((member, report.failed_proof.as_ref()?))).collect();
+        let first = failures.and_then(|failures| failures.first().copied());
+        *self.state.service.failed_proof_of_others.lock() =
+            first.map(|(member, why)| format!("at member {member}, {}", String::from_utf8_lossy(why)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [V7-58]
+    #[test]
+    fn a_newer_build_never_outvotes_an_older_one() {
+        let (silent, has) = ((None, None), |version, digest| (Some(version), Some(digest)));
+        for (voters, agreed) in [
+            (&[has(1, 7)][..], Some((7, 1))),
+            (&[has(1, 7), has(1, 7), silent], Some((7, 1))),
+            (&[has(1, 7), has(1, 8), silent], None),
+            (&[has(1, 7), silent, silent], None),
+            (&[has(1, 7), has(2, 8), has(2, 8)], Some((7, 1))),
+            (&[has(1, 7), has(2, 7), silent], Some((7, 1))),
+            (&[has(1, 7), has(2, 8), silent], None),
+            (&[has(1, 7), has(1, 8), has(2, 8)], Some((8, 1))),
+            (&[(Some(1), None), has(2, 8), has(2, 8)], Some((8, 2))),
+        ] {
+            assert_eq!(agree(voters), agreed, "{voters:?}");
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! A hash of a value as `serde` sees it. It is the same in every process, whatever the order of a hash table [V7-60].
+//!
+//! It is also the digest of [`json_state!`](crate::json_state), which logs hold. So no hash here may ever change.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::fmt;
+
+use serde::ser::{self, Serialize};
+
+/// What a serializer has seen of a value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Print {
+    pub(super) hash: u64,
+    /// It looks like a default: zero, empty, `None`, a variant without data, or made of those.
+    is_blank: bool,
+    /// It is zero, empty or `None`, or a struct of those.
+    is_empty: bool,
+    /// JSON has `null` for it.
+    is_null: bool,
+    /// A part of it is `null` in JSON, and comes back as something else.
+    pub(super) is_lost: bool,
+}
+
+/// What the hash is for.
+#[derive(Clone, Copy)]
+pub(super) enum Printer<'a> {
+    /// The digest of a state. Lists have an order. An empty field does not count, so a later build may add one.
+    Digest,
+    /// The comparison of a command with its decoded copy, whose sets may have any order.
+    Whole,
+    /// The same, and it notes the keys of the fields that are blank.
+    NotingBlanks(&'a RefCell<HashSet<u64>>),
+    /// The same, without the values of these fields.
+    Without(&'a HashSet<u64>),
+    /// Takes each scalar other than `null`, with the nearest key above it.
+    Scalars(&'a RefCell<Vec<(u64, u64)>>, u64),
+}
+
+#[derive(Debug)]
+pub(super) struct Error(String);
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl ser::Error for Error {
+    fn custom<T: fmt::Display>(why: T) -> Error {
+        Error(why.to_string())
+    }
+}
+
+fn mix(one: u64, other: u64) -> u64 {
+    let sum =
+        (one.rotate_left(23) ^ other).wrapping_add(0x9E37_79B9_7F4A_7C15).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let sum = (sum ^ sum >> 31).wrapping_mul(0x94D0_49BB_1331_11EB);
+    sum ^ sum >> 29
+}
+
+fn hash(kind: u8, bytes: &[u8]) -> u64 {
+    bytes.chunks(8).fold(mix(kind.into(), bytes.len() as u64), |sum, chunk| {
+        let mut word = [0; 8];
+        word[..chunk.len()].copy_from_slice(chunk);
+        mix(sum, u64::from_le_bytes(word))
+    })
+}
+
+/// The hash of a key, as that of a text.
+pub(super) fn key(name: &str) -> u64 {
+    hash(b's', name.as_bytes())
+}
+
+const NULL: Print = Print { hash: 0, is_blank: true, is_empty: true, is_null: true, is_lost: false };
+
+impl<'a> Printer<'a> {
+    fn scalar(self, hash: u64, is_empty: bool) -> Result<Print, Error> {
+        if let Printer::Scalars(all, key) = self {
+            all.borrow_mut().push((key, hash));
+        }
+        Ok(Print { hash, is_blank: is_empty, is_empty, ..Print::default() })
+    }
+
+    fn parts(self, variant: &str, has_order: bool) -> Result<Parts<'a>, Error> {
+        let print = Print {
+            hash: key(variant),
+            is_blank: variant.is_empty(),
+            is_empty: variant.is_empty(),
+            ..Print::default()
+        };
+        Ok(Parts { printer: self, print, has_order, key: 0 })
+    }
+}
+
+/// A value with several parts.
+pub(super) struct Parts<'a> {
+    printer: Printer<'a>,
+    print: Print,
+    has_order: bool,
+    /// The key of a map whose value comes next.
+    key: u64,
+}
+
+impl Parts<'_> {
+    fn add(&mut self, hash: u64, part: Print) {
+        let print = &mut self.print;
+        print.hash =
+            if self.has_order { mix(print.hash, hash) } else { print.hash.wrapping_add(mix(1, hash)) };
+        (print.is_blank, print.is_empty) = (print.is_blank && part.is_blank, print.is_empty && part.is_empty);
+        print.is_lost |= part.is_lost;
+    }
+
+    fn item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+        let item = item.serialize(self.printer)?;
+        self.add(item.hash, Print { is_blank: false, is_empty: false, ..item });
+        Ok(())
+    }
+
+    fn value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<Print, Error> {
+        value.serialize(if let Printer::Scalars(all, _) = self.printer {
+            Printer::Scalars(all, key)
+        } else {
+            self.printer
+        })
+    }
+
+    fn entry(&mut self, key: u64, value: Print) {
+        if let Printer::NotingBlanks(keys) = self.printer {
+            keys.borrow_mut().extend(value.is_blank.then_some(key));
+        }
+        let is_left_out = matches!(self.printer, Printer::Without(keys) if keys.contains(&key));
+        self.add(mix(key, if is_left_out { 0 } else { value.hash }), value);
+    }
+
+    fn field(&mut self, name: &str, value: Print) {
+        if !(value.is_empty && matches!(self.printer, Printer::Digest)) {
+            self.entry(key(name), value);
+        }
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method(self, number: $type) -> Result<Print, Error> {
+            // A later build may widen a type.
+            self.scalar(hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
+        }
+    )*};
+}
+
+impl<'a> ser::Serializer for Printer<'a> {
+    type Ok = Print;
+    type Error = Error;
+    type SerializeSeq = Parts<'a>;
+    type SerializeTuple = Parts<'a>;
+    type SerializeTupleStruct = Parts<'a>;
+    type SerializeTupleVariant = Parts<'a>;
+    type SerializeMap = Parts<'a>;
+    type SerializeStruct = Parts<'a>;
+    type SerializeStructVariant = Parts<'a>;
+
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
+
+    fn serialize_u128(self, number: u128) -> Result<Print, Error> {
+        self.scalar(hash(b'i', &number.to_le_bytes()), number == 0)
+    }
+
+    fn serialize_bool(self, is_true: bool) -> Result<Print, Error> {
+        self.scalar(hash(b'b', &[is_true.into()]), !is_true)
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<Print, Error> {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<Print, Error> {
+        // Processors differ in the bits of a NaN.
+        let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
+        let is_null = !number.is_finite();
+        self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|print| Print {
+            is_null,
+            is_lost: is_null,
+            ..print
+        })
+    }
+
+    fn serialize_char(self, letter: char) -> Result<Print, Error> {
+        self.serialize_str(letter.encode_utf8(&mut [0; 4]))
+    }
+
+    fn serialize_str(self, text: &str) -> Result<Print, Error> {
+        self.scalar(key(text), text.is_empty())
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<Print, Error> {
+        self.scalar(hash(b'x', bytes), bytes.is_empty())
+    }
+
+    fn serialize_none(self) -> Result<Print, Error> {
+        Ok(NULL)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Print, Error> {
+        let value = value.serialize(self)?;
+        let is_lost = value.is_lost || value.is_null;
+        Ok(Print { hash: mix(2, value.hash), is_null: value.is_null, is_lost, ..Print::default() })
+    }
+
+    fn serialize_unit(self) -> Result<Print, Error> {
+        Ok(NULL)
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<Print, Error> {
+        Ok(NULL)
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<Print, Error> {
+        Ok(Print { hash: mix(3, key(variant)), is_blank: true, ..Print::default() })
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> Result<Print, Error> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<Print, Error> {
+        let mut parts = self.parts(variant, true)?;
+        parts.item(value).map(|()| parts.print)
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+        self.parts("", matches!(self, Printer::Digest))
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<Print, Error> {
+        // `serde` has no other word for a set. If a type is missed here, its first checkpoint fails its proof.
+        let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
+        let is_set = name.ends_with("HashSet") || name.ends_with("BinaryHeap");
+        let mut parts = self.parts("", !is_set && matches!(self, Printer::Digest))?;
+        items.into_iter().try_for_each(|item| parts.item(&item)).map(|()| parts.print)
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Parts<'a>, Error> {
+        self.parts("", true)
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+        self.parts("", true)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Error> {
+        self.parts(variant, true)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+        self.parts("", false)
+    }
+
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+        self.parts("", false)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Error> {
+        self.parts(variant, false)
+    }
+}
+
+macro_rules! parts {
+    ($($trait:ident { $($methods:tt)* })*) => {$(
+        impl ser::$trait for Parts<'_> {
+            type Ok = Print;
+            type Error = Error;
+
+            $($methods)*
+
+            fn end(self) -> Result<Print, Error> {
+                Ok(self.print)
+            }
+        }
+    )*};
+    (lists: $($trait:ident::$method:ident),*) => {
+        parts!($($trait {
+            fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
+                self.item(item)
+            }
+        })*);
+    };
+    (structs: $($trait:ident),*) => {
+        parts!($($trait {
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
+                self.value(key(name), value).map(|value| self.field(name, value))
+            }
+
+            fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
+                self.field(name, NULL);
+                Ok(())
+            }
+        })*);
+    };
+}
+
+parts!(lists: SerializeSeq::serialize_element, SerializeTuple::serialize_element);
+parts!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVariant::serialize_field);
+parts!(structs: SerializeStruct, SerializeStructVariant);
+parts!(SerializeMap {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        key.serialize(Printer::Digest).map(|key| self.key = key.hash)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        let value = self.value(self.key, value)?;
+        self.entry(self.key, value);
+        (self.print.is_blank, self.print.is_empty) = (false, false);
+        Ok(())
+    }
+});
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, HashMap};
+
+    use super::*;
+
+    fn digest(value: &impl Serialize) -> u64 {
+        value.serialize(Printer::Digest).unwrap().hash
+    }
+
+    /// [V7-60]
+    #[test]
+    fn a_digest_depends_on_the_value_alone() {
+        #[derive(Default, serde::Serialize)]
+        struct Later {
+            queue: Vec<u64>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            hint: Option<u8>,
+            added: (),
+            count: u32,
+        }
+        #[derive(serde::Serialize)]
+        struct Earlier {
+            queue: Vec<u8>,
+        }
+        let tables =
+            || (HashSet::<u32>::from_iter(0..50), HashMap::<u32, f64>::from_iter((0..50).map(|n| (n, 0.1))));
+        assert_eq!(digest(&tables()), digest(&tables()));
+        assert_eq!(
+            digest(&Earlier { queue: vec![1, 2] }),
+            digest(&Later { queue: vec![1, 2], ..Later::default() })
+        );
+        let different = [
+            digest(&Later { queue: vec![1, 2], ..Later::default() }),
+            digest(&Later { queue: vec![2, 1], ..Later::default() }),
+            digest(&Later { queue: vec![1, 2], hint: Some(0), ..Later::default() }),
+            digest(&Later { queue: vec![0], ..Later::default() }),
+            digest(&Later::default()),
+            digest(&BTreeMap::from([("a", 0)])),
+            digest(&BTreeMap::from([("a", 1), ("b", 2)])),
+            digest(&BTreeMap::from([("a", 2), ("b", 1)])),
+            digest(&(0.1 + 0.2)),
+            digest(&0.3),
+        ];
+        assert_eq!(HashSet::from(different).len(), different.len());
+        assert_eq!(
+            digest(&(Earlier { queue: vec![1] }, "text", 0.5, true, Some('x'))),
+            3_134_232_208_277_691_971,
+            "logs hold such digests"
+        );
+    }
+}
