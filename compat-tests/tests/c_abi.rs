@@ -234,7 +234,6 @@ fn every_exported_function_is_guarded() {
         "rsl_tick_count_us",
         "rsl_tls_is_enabled",
         "rsl_take_cancel_reason",
-        "rsl_command_is_trusted",
         "rsl_tls_set_checks",
         // Copies text that is there; its buffer is guarded.
         "rsl_last_error",

@@ -154,7 +154,11 @@ impl World<'_> {
         if let Some(process) = self.process(end)
             && let Some(save) = process.snapshot.take()
         {
-            process.machine.executor().save_snapshot(*save, &*process.files);
+            process.snapshot = process.machine.executor().save_snapshot(*save, &*process.files);
+            if process.snapshot.is_some() {
+                let pause = self.rng.millis(5, 100);
+                self.after(pause, Event::SavedAside(end));
+            }
         }
         self.check_calls(end)?;
         self.work(end)
@@ -246,7 +250,11 @@ impl World<'_> {
         let is_excused = |process: &Process| {
             process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
         };
+        // A checkpoint that waits for an agreed digest gives way to the next one [V7-58].
+        let gives_way =
+            |process: &Process| process.state.order.lock().stands_at_save() || process.state.differs();
         let may_fail = may_fail
+            || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))
             || known.build.flaw.is_some()
             || ((self.course.is_open() || known.has_refused)
                 && known.process.as_ref().is_some_and(is_excused));

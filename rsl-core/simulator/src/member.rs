@@ -20,6 +20,7 @@ use rsl_core_node::files::{FileSettings, Files, StoppedTimer, look};
 use rsl_core_node::start::{Start, StartError, Started};
 use rsl_core_node::{
     Action, Appended, Due, Environment, NodeEvent, NodeSettings, Performed, ReplicaNode, Restoring,
+    SnapshotSave,
 };
 use rsl_core_protocol::engine::{Answer, Destination, Engine, Event, Parameters, PeerLink, Question};
 use rsl_core_protocol::types::{Instant, MemberSet, Node, ProtocolVersion, SetId};
@@ -52,6 +53,8 @@ pub(crate) struct Member {
     pub(crate) machine: Machine,
     pub(crate) files: Arc<Files>,
     log: LogWriter,
+    /// A checkpoint that waits for an agreed digest.
+    save: Option<Box<SnapshotSave>>,
     pub(crate) sockets: Sockets,
     pub(crate) mailbox: Vec<NodeEvent>,
     /// The actions that are still to be performed.
@@ -144,6 +147,7 @@ impl Member {
             machine,
             files,
             log,
+            save: None,
             sockets: Sockets { now, arrived: Vec::new(), links: Vec::new(), has_legacy_peers: false },
             mailbox: Vec::new(),
             actions,
@@ -226,9 +230,10 @@ impl Member {
     }
 
     /// Does all that is due in the application.
-    fn execute(&self) {
+    fn execute(&mut self) {
         let (state, executor) = (&self.machine.state, self.machine.executor());
         loop {
+            self.save = self.save.take().and_then(|save| executor.save_snapshot(*save, &*self.files));
             let notifications = state.order.lock().take_due();
             if let Some((due, reached)) = notifications {
                 executor.deliver(due);
@@ -236,7 +241,7 @@ impl Member {
             }
             let Due::Step(step) = state.order.lock().next(state) else { return };
             if let Performed::Snapshot(save) = executor.perform(step, &*self.files, self.sockets.now) {
-                executor.save_snapshot(*save, &*self.files);
+                self.save = Some(save);
             }
         }
     }

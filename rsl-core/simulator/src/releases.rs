@@ -25,7 +25,7 @@ impl World<'_> {
         let is_ready = |node: &usize| {
             self.nodes[*node].process.as_ref().is_some_and(|process| self.says_it_is_ready(process))
         };
-        let may_continue = bad.iter().all(is_ready);
+        let may_continue = bad.iter().all(is_ready) && (bad.is_empty() || flaw != Flaw::Applies);
         let is_over = self.is_healing_overdue();
         if is_over || self.rng.chance(if is_noticed { 200 } else { 20 }) {
             for node in bad {

@@ -262,19 +262,37 @@ pub struct UnpublishedCheckpoint {
 }
 
 impl UnpublishedCheckpoint {
-    /// Publishes it like [`CheckpointWriter::finish`] if `check` accepts its state, and deletes it otherwise.
+    /// Opens it for reading.
     ///
     /// # Errors
-    /// The same, and that of `check`.
-    pub fn publish(
-        self,
-        directory: &Directory,
-        check: impl FnOnce(&mut CheckpointReader) -> io::Result<()>,
-    ) -> Result<CheckpointInfo, PublishError> {
-        let UnpublishedCheckpoint { path, file, decree, promised } = self;
-        let scratch = Scratch { directory, path, file, unsynced: 0, is_resumable: false, stays: false };
-        check(&mut CheckpointReader::new(Arc::clone(&scratch.file))?)?;
-        scratch.publish(decree, promised)
+    /// Those of [`CheckpointReader::new`].
+    pub fn reader(&self) -> Result<CheckpointReader, PublishError> {
+        Ok(CheckpointReader::new(Arc::clone(&self.file))?)
+    }
+
+    /// Publishes it like [`CheckpointWriter::finish`].
+    ///
+    /// # Errors
+    /// The same.
+    pub fn publish(self, directory: &Directory) -> Result<CheckpointInfo, PublishError> {
+        let (decree, promised) = (self.decree, self.promised);
+        self.into_scratch(directory).publish(decree, promised)
+    }
+
+    /// Deletes it.
+    pub fn discard(self, directory: &Directory) {
+        drop(self.into_scratch(directory));
+    }
+
+    fn into_scratch(self, directory: &Directory) -> Scratch<'_> {
+        Scratch {
+            directory,
+            path: self.path,
+            file: self.file,
+            unsynced: 0,
+            is_resumable: false,
+            stays: false,
+        }
     }
 }
 

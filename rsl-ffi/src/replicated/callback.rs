@@ -98,7 +98,12 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
 /// it before, or if the service declares versions. Since ABI 1.15.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_is_trusted() -> i32 {
-    IS_TRUSTED.get().into()
+    let mut is_trusted = false;
+    guard!(caught, [] {
+        is_trusted = IS_TRUSTED.get();
+        Ok(())
+    });
+    is_trusted.into()
 }
 
 /// Takes the bytes that a callback writes. It is valid until that returns, for one thread at a time.

@@ -423,6 +423,12 @@ impl ExecutionOrder {
         !self.stopping && !self.is_engine_gone
     }
 
+    /// Whether the execution has ended, or will stand until the present save has.
+    #[must_use]
+    pub fn stands_at_save(&self) -> bool {
+        !self.saves.is_empty() || !self.has_loop() || self.gap
+    }
+
     pub(super) const fn set_saving_snapshot(&mut self, yes: bool) {
         self.is_saving_snapshot = yes;
     }

@@ -19,6 +19,8 @@ enum Rest {
     /// The state is still to be written, with this vote in its header.
     Write(Snapshot, Vote, Option<Proof>),
     Prove(Draft, Proof),
+    /// It waits for an agreed digest.
+    Publish(Draft),
 }
 
 impl Executor<'_> {
@@ -60,12 +62,13 @@ impl Executor<'_> {
         self.end_save(SaveOutcome::Failed);
     }
 
-    /// Completes a save beside the execution. That may wait for it, so the driver wakes it afterwards.
-    pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) {
-        let saved = match save.rest {
-            Rest::Prove(draft, proof) => {
-                disk.files().map_or(Saved::Failed, |files| self.prove(files, draft, proof))
-            }
+    /// Continues a save beside the execution. That may wait for it, so the driver wakes it afterwards. A save that waits for an agreed
+    /// digest is returned, and the driver calls again after a short pause.
+    pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) -> Option<Box<SnapshotSave>> {
+        let SnapshotSave { request, rest } = save;
+        let draft = match rest {
+            Rest::Publish(draft) => Ok(draft),
+            Rest::Prove(draft, proof) => self.prove(draft, Some(proof), disk),
             Rest::Write(snapshot, next_vote, proof) => {
                 let mut snapshot = Some(snapshot);
                 let write = &mut |into: &mut dyn Write| {
@@ -79,27 +82,36 @@ impl Executor<'_> {
                         }
                     }
                 };
-                self.save_whole(&save.request, &next_vote, write, proof, disk)
+                draft(&request, &next_vote, write, disk).and_then(|draft| self.prove(draft, proof, disk))
             }
         };
+        let saved = match draft.and_then(|draft| self.hold_or_publish(&request, draft, disk)) {
+            Ok(draft) => return Some(Box::new(SnapshotSave { request, rest: Rest::Publish(draft) })),
+            Err(saved) => saved,
+        };
         let _lock = self.state.callbacks.shared();
-        self.end_save(self.report(&save.request, &saved));
+        self.end_save(self.report(&request, &saved));
+        None
     }
 
-    fn save_whole(
+    /// Returns a checkpoint that no agreed digest covers yet, and otherwise the result of its save [V7-58].
+    fn hold_or_publish(
         &self,
         request: &SaveRequest,
-        next_vote: &Vote,
-        write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
-        proof: Option<Proof>,
+        draft: Draft,
         disk: &dyn ExecutionDisk,
-    ) -> Saved {
-        let Some((files, proof)) = disk.files().zip(proof) else {
-            return disk.save(request, next_vote, write);
-        };
-        files
-            .draft(request, next_vote, write)
-            .map_or_else(|ended| ended, |draft| self.prove(files, draft, proof))
+    ) -> Result<Draft, Saved> {
+        let files = disk.files().ok_or(Saved::Failed)?;
+        if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
+            return Err(files.publish(draft));
+        }
+        // The execution stands at the next save, and would never get to the digest.
+        if !self.state.order.lock().stands_at_save() && !self.state.differs() {
+            return Ok(draft);
+        }
+        tracing::info!(decree = request.at.0, "a checkpoint is dropped, because no agreed digest covers it");
+        files.discard(draft);
+        Err(Saved::Failed)
     }
 
     fn proof(&self) -> Option<Proof> {
@@ -107,12 +119,10 @@ impl Executor<'_> {
         self.host.proof().filter(|_| !self.is_state_ahead())
     }
 
-    /// Publishes a checkpoint if it passes its proof [V7-59].
-    fn prove(&self, files: &Files, draft: Draft, proof: Proof) -> Saved {
-        files.publish(draft, |reader| {
-            if self.state.service.is_refuted() {
-                return Err(io::Error::other("the state lacks a digest that the log has"));
-            }
+    /// Returns a checkpoint unless it fails its proof [V7-59].
+    fn prove(&self, draft: Draft, proof: Option<Proof>, disk: &dyn ExecutionDisk) -> Result<Draft, Saved> {
+        let Some((files, proof)) = disk.files().zip(proof) else { return Ok(draft) };
+        files.check(draft, |reader| {
             let failure =
                 (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
                     .err();
@@ -165,19 +175,19 @@ impl Executor<'_> {
             .ok_or_else(|| io::Error::other(format!("the vote of decree {next} is not known")))
     }
 
-    /// Writes the state while the execution waits. Returns the proof if that need not keep it waiting.
+    /// Writes the state while the execution waits. Returns what need not keep it waiting.
     fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) -> Option<Rest> {
         self.state.progress.set_saving(true);
         self.host.wake_readers();
         let mut proof = self.proof();
         let (lock, write) =
             (self.state.callbacks.shared(), &mut |into: &mut dyn Write| self.write_state(into));
-        let rest = match disk.files().zip(proof.take_if(|proof| proof.needs_no_pause)) {
-            Some((files, proof)) => {
-                files.draft(request, next_vote, write).map(|draft| Rest::Prove(draft, proof))
+        let rest = draft(request, next_vote, write, disk).and_then(|draft| {
+            if let Some(proof) = proof.take_if(|proof| proof.needs_no_pause) {
+                return Ok(Rest::Prove(draft, proof));
             }
-            None => Err(self.save_whole(request, next_vote, write, proof, disk)),
-        };
+            self.hold_or_publish(request, self.prove(draft, proof, disk)?, disk).map(Rest::Publish)
+        });
         let rest = rest.map_err(|saved| self.report(request, &saved));
         drop(lock);
         self.state.progress.set_saving(false);
@@ -220,6 +230,19 @@ impl Executor<'_> {
             Saved::Refused => SaveOutcome::Refused,
             Saved::Failed => SaveOutcome::Failed,
         }
+    }
+}
+
+/// Writes a checkpoint. The error is the result of a save that ends here.
+fn draft(
+    request: &SaveRequest,
+    next_vote: &Vote,
+    write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
+    disk: &dyn ExecutionDisk,
+) -> Result<Draft, Saved> {
+    match disk.files() {
+        Some(files) => files.draft(request, next_vote, write),
+        None => Err(disk.save(request, next_vote, write)),
     }
 }
 

@@ -375,8 +375,7 @@ impl Files {
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
     ) -> Saved {
-        self.draft(request, next_vote, write)
-            .map_or_else(|ended| ended, |draft| self.publish(draft, |_| Ok(())))
+        self.draft(request, next_vote, write).map_or_else(|ended| ended, |draft| self.publish(draft))
     }
 
     /// The first half of a save. The error is the result of one that ends here.
@@ -405,15 +404,29 @@ impl Files {
         }
     }
 
-    /// The second half. `check` gets the saved state first.
-    pub(crate) fn publish(
+    /// Ends a save whose state `check` refuses.
+    pub(crate) fn check(
         &self,
         draft: Draft,
         check: impl FnOnce(&mut CheckpointReader) -> io::Result<()>,
-    ) -> Saved {
+    ) -> Result<Draft, Saved> {
+        let Err(error) = draft.file.reader().and_then(|mut reader| Ok(check(&mut reader)?)) else {
+            return Ok(draft);
+        };
+        let failed = self.failed_save(draft.decree, &error);
+        self.discard(draft);
+        Err(failed)
+    }
+
+    pub(crate) fn discard(&self, draft: Draft) {
+        draft.file.discard(&self.directory);
+    }
+
+    /// The second half of a save.
+    pub(crate) fn publish(&self, draft: Draft) -> Saved {
         // The header of a checkpoint cannot grow, so the hash of its history is in the identity file. The node retries a failed write.
         let _ = self.write_identity();
-        let info = match draft.file.publish(&self.directory, check) {
+        let info = match draft.file.publish(&self.directory) {
             Ok(info) => info,
             Err(error) => return self.failed_save(draft.decree, &error),
         };

@@ -275,6 +275,7 @@ impl<A: Application> Core<A> {
             Ok(digest) => {
                 applied.digests.push_back((state.decree, digest));
                 applied.agreement.compare(state.decree, digest);
+                service.has_news.store(true, Ordering::Relaxed);
             }
             Err(error) => tracing::warn!(%error, "the application cannot give a digest of its state"),
         }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -66,6 +67,8 @@ pub(crate) struct Applied {
     /// Its last digest has failed.
     pub(crate) lacks_digest: bool,
     pub(crate) agreement: Agreement,
+    /// The decree of the newest checkpoint that has waited for an agreed digest.
+    pub(crate) to_cover: Option<Decree>,
 }
 
 impl Applied {
@@ -93,6 +96,10 @@ pub struct ServiceState {
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version among the other members that this one hears.
     pub(crate) lowest_version: Mutex<Option<u32>>,
+    /// There is a new digest, or a checkpoint needs one, so the reports do not wait for their time.
+    pub(crate) has_news: AtomicBool,
+    /// No agreement on a digest can be expected, so checkpoints do not wait for one.
+    pub(crate) cannot_agree: AtomicBool,
     /// Why the last checkpoint has failed its proof: here, and at all other members that this one hears.
     pub(crate) failed_proof: Mutex<Option<String>>,
     pub(crate) failed_proof_of_others: Mutex<Option<String>>,
@@ -115,7 +122,8 @@ impl ServiceState {
 
     /// Whether this build must have an agreed digest too. It cannot know how a newer one computes its digest [V7-58].
     pub(crate) fn is_bound_by(&self, agreed: AgreedDigest) -> bool {
-        let versions = |traits: &Traits| self.checks().digest_since_version..=traits.version;
+        let versions =
+            |traits: &Traits| self.checks().digest_since_version.min(traits.version)..=traits.version;
         self.traits
             .get()
             .is_some_and(|traits| traits.has_digest && versions(traits).contains(&agreed.version))
@@ -132,6 +140,18 @@ impl ServiceState {
     /// Whether the state lacks a digest that the log has.
     pub(crate) fn is_refuted(&self) -> bool {
         self.applied.lock().agreement.refuted.is_some()
+    }
+
+    /// Whether the checkpoint of this decree may count. If not, the member asks for a digest after it. That shows a state that only
+    /// this build has, and lets every start check what it has loaded [V7-58].
+    pub(crate) fn may_publish(&self, decree: Decree) -> bool {
+        let mut applied = self.applied.lock();
+        let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.refuted.is_none();
+        let may = is_excused || self.reproduced(&applied).is_none_or(|reproduced| reproduced > decree);
+        if !may && applied.to_cover.replace(decree) != Some(decree) {
+            self.has_news.store(true, Ordering::Relaxed);
+        }
+        may
     }
 
     /// Why the leader waits for a checkpoint in vain, if it does. `saves_here`: it makes its own.

@@ -46,8 +46,6 @@ pub(super) struct Checkpointing {
     current: Option<CheckpointInfo>,
     /// The application allows saving [XFER-39].
     allowed: bool,
-    /// The state is not known to be worth saving yet.
-    is_withheld: bool,
     /// The save that is due, if any.
     pending: Option<PendingSave>,
     /// An operator wants a checkpoint of this decree or a later one, saved here.
@@ -92,7 +90,6 @@ impl Checkpointing {
         Checkpointing {
             current: disk.checkpoint,
             allowed: true,
-            is_withheld: false,
             pending: None,
             wished: None,
             has_turn: false,
@@ -131,10 +128,6 @@ impl Checkpointing {
         self.allowed = allowed;
     }
 
-    pub(super) const fn withhold(&mut self, yes: bool) {
-        self.is_withheld = yes;
-    }
-
     pub(super) fn save_at(&self) -> Option<Decree> {
         self.pending.map(|pending| pending.at)
     }
@@ -145,7 +138,7 @@ impl Checkpointing {
 
     /// The lowest decree for the pending checkpoint, if one may be saved now.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
-        let waits = self.is_withheld || self.retry_at.is_some_and(|at| now < at);
+        let waits = self.retry_at.is_some_and(|at| now < at);
         self.save_at().into_iter().chain(self.wished).min().filter(|_| self.allowed && !waits)
     }
 

@@ -168,7 +168,7 @@ macro_rules! same_variants {
                 Event::Reset(_) | Event::VoteLimit(_) | Event::HeartbeatInterval(_) => {}
                 Event::SourceSilent(_) | Event::ServesFrom(_) => {}
                 Event::AwaitsIdentity(_) | Event::Outdated(_) | Event::Founding(_) | Event::Differs => {}
-                Event::OtherSet | Event::CountsWithoutState | Event::WithholdsSaves(_) => {}
+                Event::OtherSet | Event::CountsWithoutState => {}
             }
             None
         }

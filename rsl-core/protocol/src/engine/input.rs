@@ -161,8 +161,6 @@ pub enum Event {
     OtherSet,
     /// This replica waits for a command to be skipped. So it votes without a state, and may lead if the driver says so [V7-52].
     CountsWithoutState,
-    /// Whether checkpoints that become due have to wait [V7-58].
-    WithholdsSaves(bool),
 }
 
 /// What the application or the host requests.

@@ -130,7 +130,6 @@ impl Engine {
             Event::Outdated(held) => self.on_outdated(held),
             Event::OtherSet => self.admission.on_other_set(&self.cx),
             Event::CountsWithoutState => self.cx.counts_without_state = true,
-            Event::WithholdsSaves(yes) => self.checkpoints.withhold(yes),
             Event::Differs => self.on_differs(),
             Event::Appended { through } => {
                 self.cx.log.appended(through);

@@ -149,8 +149,8 @@ bodies! {
         pub waits_to_skip: Option<CommandPosition>,
         /// The newest decree at which its state has had the digest in the log, or 0. `None` if it gives no digests.
         pub reproduced: Option<Decree>,
-        /// Its newest checkpoint of a state in memory.
-        pub checkpoint: Option<Decree>,
+        /// It wants a digest after this decree: that of its newest checkpoint, or of a digest that it has left out.
+        pub wants_digest_after: Option<Decree>,
         /// Why the last one that it has saved has failed its proof.
         pub failed_proof: Option<Bytes>,
     }

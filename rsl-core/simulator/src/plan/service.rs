@@ -138,19 +138,22 @@ impl Plan {
         let dice = &mut Rng::new(self.seed, 74);
         (service.changes_digest, service.objects) =
             (dice.chance(300), dice.pick(&[Objects::MayShare, Objects::Separate]));
+        // A sole voter is a majority, and a change of the members may leave one.
+        let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
         if service.incident.is_none()
             && !service.stores_state
             && !self.models.contains(&true)
             && dice.chance(400)
         {
-            let flaw = dice.pick(&[Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays]);
+            let mut flaw = dice.pick(&[Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays]);
+            if self.initial > 1 && keeps_members && dice.chance(400) {
+                flaw = Flaw::Applies;
+            }
             service.incident = Some(Incident::BadRelease(flaw));
             // Only a digest shows a spoiled state, and no `Replicated` asks for a checkpoint during a replay.
             service.has_digest |= flaw != Flaw::SavesWhatNobodyLoads;
             (service.has_versions, service.changes_digest, service.saves_like_ported) = (false, false, false);
         }
-        // A sole voter is a majority, and a change of the members may leave one.
-        let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
         if self.initial > 1 && keeps_members && is_timed && rng.chance(500) {
             service.bad_clock = Some(node);
             for _ in 0..4 {

@@ -138,8 +138,11 @@ impl Application for Model {
                 return Err(io::Error::other("poison"));
             }
             let mut answer = data.execute(command, at, self.is_timed);
-            data.is_spoiled |=
-                self.build.flaw.is_some_and(|(flaw, past)| flaw == Flaw::Replays && at.decree <= past);
+            data.is_spoiled |= self.build.flaw.is_some_and(|(flaw, past)| match flaw {
+                Flaw::Replays => at.decree <= past,
+                Flaw::Applies => at.decree > past && at.decree.0.is_multiple_of(16),
+                _ => false,
+            });
             if command.starts_with(STRAY) && self.build.strays && !self.build.mended.is_done() {
                 data.has_strayed = true;
                 answer.push(1);

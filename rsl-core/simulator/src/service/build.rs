@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rsl_core_node::replicated::Objects;
 use rsl_core_protocol::types::Decree;
 
-use crate::plan::{Plan, Service};
+use crate::plan::{Incident, Plan, Service};
 
 /// The highest version of a service.
 pub(crate) const NEWEST: u32 = 3;
@@ -41,6 +41,8 @@ pub(crate) enum Flaw {
     Loads,
     /// It gives the commands from before its release another meaning.
     Replays,
+    /// It gets some new commands wrong. Only a sound majority can tell, so one member gets it.
+    Applies,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -64,10 +66,13 @@ impl Build {
     }
 
     pub(crate) fn newest(plan: &Plan) -> Build {
-        Build {
-            version: if plan.service.has_versions { NEWEST } else { 0 },
-            ..Build::first(plan, &Mended::default())
-        }
+        let version = match plan.service.incident {
+            // Each bad release may raise the version of the set.
+            Some(Incident::BadRelease(_)) => u32::MAX,
+            _ if plan.service.has_versions => NEWEST,
+            _ => 0,
+        };
+        Build { version, ..Build::first(plan, &Mended::default()) }
     }
 
     pub(super) fn has(&self, flaw: Flaw) -> bool {

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use super::state_copy::copy_state;
 use crate::engine::StopReason;
@@ -21,6 +22,9 @@ pub(crate) struct ExecutionThread {
     /// The thread that writes a snapshot.
     saving: Option<JoinHandle<()>>,
 }
+
+/// How often a saved checkpoint looks for the agreed digest that it waits for.
+const AGREEMENT_POLL: Duration = Duration::from_millis(5);
 
 impl Drop for ExecutionThread {
     fn drop(&mut self) {
@@ -81,8 +85,14 @@ impl ExecutionThread {
         self.saving = Some(std::thread::Builder::new().name("rsl save".to_owned()).spawn(move || {
             let _span = shared.span.enter();
             let host = MachineHost::new(&shared, &*machine, files.directory().path());
-            catch_panic("rsl save", || host.executor().save_snapshot(save, &*files))
-                .unwrap_or_else(|text| shared.stop(StopReason::Panicked(text)));
+            let finish = || {
+                let mut save = save;
+                while let Some(waiting) = host.executor().save_snapshot(save, &*files) {
+                    save = *waiting;
+                    std::thread::sleep(AGREEMENT_POLL);
+                }
+            };
+            catch_panic("rsl save", finish).unwrap_or_else(|text| shared.stop(StopReason::Panicked(text)));
             shared.execution.changed.notify_one();
         })?);
         Ok(())

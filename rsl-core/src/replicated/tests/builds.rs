@@ -20,6 +20,7 @@ enum Build {
     LoadsTooMuch,
     CountsTwice,
     OtherDigest,
+    SlowDigest,
 }
 
 struct Total(u64, Build);
@@ -53,6 +54,7 @@ impl Application for Total {
 
 impl StateDigest for Total {
     fn digest(&self) -> StoreResult<u64> {
+        std::thread::sleep(Duration::from_millis(if self.1 == Build::SlowDigest { 300 } else { 0 }));
         Ok(if self.1 == Build::OtherDigest { !self.0 } else { self.0 })
     }
 }
@@ -190,6 +192,51 @@ async fn two_newer_members_do_not_outvote_an_older_one() {
     until(|| set[1..].iter().any(|member| refusal(member).is_some())).await;
     assert_eq!((refusal(&set[0]), set[0].read_local(|total| total.0)), (None, 5));
     set.iter().for_each(|member| member.replica().unload());
+}
+
+/// The old build is killed as soon as its checkpoint is there [V7-58].
+#[tokio::test(flavor = "multi_thread")]
+async fn the_digest_that_checks_a_checkpoint_is_in_the_log_before_it() {
+    let build = Arc::new(Mutex::new(Build::First));
+    let own = Arc::clone(&build);
+    let mut set = TestSet::start(1, move || Total(0, *own.lock())).await;
+    set.write(&5).await;
+    set.member(0).checkpoint().await.unwrap();
+    *build.lock() = Build::LoadsTooMuch;
+    set.restart(0).await;
+    until(|| refusal(set.member(0)).is_some()).await;
+}
+
+/// [V7-58]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
+    let (place, members, mut set) = (Place::new(), members(3), Vec::new());
+    for (id, build) in [("1", Build::First), ("2", Build::First), ("3", Build::CountsTwice)] {
+        let settings = Settings::new(&place.0, id, &members).unwrap();
+        set.push(Replicated::start(settings, move || Total(0, build)).await.unwrap());
+    }
+    set[0].write_anywhere(&0, PATIENCE).await.unwrap();
+    until(|| bindings::health(&set[2]).not_ready.is_empty()).await;
+    set[0].write_anywhere(&5, PATIENCE).await.unwrap();
+    // The call fails if the bad member leads.
+    drop(set.iter().find(|member| member.is_leader()).unwrap().checkpoint().await);
+    until(|| refusal(&set[2]).is_some()).await;
+    assert_eq!(set[2].replica().status().unwrap().log_range.checkpointed_decree.0, 0);
+    set.iter().for_each(|member| member.replica().unload());
+}
+
+/// Its start takes one digest, so it leaves out the next one to save time [V7-58].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newer_member_with_a_slow_digest_becomes_ready_in_an_idle_set() {
+    let build = Arc::new(Mutex::new(Build::First));
+    let own = Arc::clone(&build);
+    let mut set = TestSet::start(3, move || Total(0, *own.lock())).await;
+    set.write(&5).await;
+    let follower = (set.leader().await + 1) % 3;
+    set.member(set.leader().await).checkpoint().await.unwrap();
+    *build.lock() = Build::SlowDigest;
+    set.restart(follower).await;
+    until(|| bindings::health(set.member(follower)).not_ready.is_empty()).await;
 }
 
 /// The kept file is that of `Build::First`, and is never changed.

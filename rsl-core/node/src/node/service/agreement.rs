@@ -1,11 +1,12 @@
 //! Which digest goes into the log, and what a member may do before it has reproduced one [V7-58].
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::engine::{Consensus, Event};
+use crate::engine::Consensus;
 use crate::node::ReplicaNode;
-use crate::shared::AgreedDigest;
+use crate::shared::{AgreedDigest, Applied};
 use crate::types::{Decree, Instant, MemberId};
 
 /// A member that has had no primary for so long does not count on an agreement before its first checkpoint.
@@ -63,8 +64,16 @@ impl<C: Consensus> ReplicaNode<C> {
         newest.replaces(applied.agreement.newest).then_some(newest)
     }
 
-    /// Lets the member save again once an agreed digest has confirmed all that it has loaded and replayed. Otherwise a build that
-    /// reads the past wrongly would put its state into a checkpoint, which others copy.
+    /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a
+    /// later digest, and a member that has left one out to save time is confirmed only by the next.
+    pub(super) fn wanted_digest(&self, applied: &Applied) -> Option<Decree> {
+        self.state.service.reproduced(applied)?;
+        let is_left_out = applied.digests.back().is_none_or(|(at, _)| *at < applied.checked_at);
+        let saved = self.files.current_checkpoint().filter(|_| !self.state.stored.is_on());
+        saved.max(applied.to_cover).max(is_left_out.then_some(applied.checked_at))
+    }
+
+    /// Finds out whether an agreed digest has confirmed all that the member has loaded and replayed, and whether one can come at all.
     pub(super) fn watch_confirmation(&mut self, now: Instant) {
         let shared = &self.state.service;
         let (reproduced, changed_at) = {
@@ -96,14 +105,10 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_first_needed = self.files.current_checkpoint().is_none()
             && self.state.configuration.lock().number > 1
             && self.service.served_at.is_some_and(|at| now.since(at) >= WITHOUT_SERVICE);
-        let waits = !is_given
-            && reproduced.is_some()
-            && !is_first_needed
-            && !self.state.stored.is_on()
-            && !self.service.connected.iter().any(gives_none);
-        if std::mem::replace(&mut self.service.is_unconfirmed, waits) != waits {
-            self.events.insert(0, Event::WithholdsSaves(waits));
-        }
+        let cannot_agree = is_first_needed || self.service.connected.iter().any(gives_none);
+        shared.cannot_agree.store(cannot_agree, Ordering::Relaxed);
+        self.service.is_unconfirmed =
+            !is_given && reproduced.is_some() && !cannot_agree && !self.state.stored.is_on();
     }
 
     /// Why a rolling upgrade must not continue with the next member.

@@ -30,6 +30,9 @@ pub(super) struct Leading {
     /// A member has loaded its state since then.
     has_new_process: bool,
     check_at: Instant,
+    /// The decree after which a member waits for a digest, and the last such decree for which one was demanded.
+    awaited_after: Option<Decree>,
+    demanded_after: Option<Decree>,
 }
 
 impl Leading {
@@ -79,13 +82,14 @@ impl<C: Consensus> ReplicaNode<C> {
         let reproduced =
             reports().filter_map(|report| report.reproduced).chain(shared.reproduced(&applied)).min();
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
-        // A restart can check a checkpoint only against a digest that comes after it.
-        let own = self.files.current_checkpoint().filter(|_| !self.state.stored.is_on());
-        let saved = reports().filter_map(|report| report.checkpoint).chain(own).max();
-        let is_wanted = applied.is_unchecked
-            || !is_reproduced
-            || saved.is_some_and(|at| at >= applied.checked_at.max(Decree(1)));
+        let after = reports()
+            .filter_map(|report| report.wants_digest_after)
+            .chain(self.wanted_digest(&applied))
+            .max()
+            .filter(|at| *at >= applied.checked_at.max(Decree(1)));
+        let is_wanted = applied.is_unchecked || !is_reproduced || after.is_some();
         let leading = &mut self.service.leading;
+        leading.awaited_after = after;
         (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
         leading.higher_version = (to_reproduce.is_some() && is_reproduced).then_some(lowest);
         leading.is_unchecked = traits.has_digest && are_all_able && (is_wanted || leading.has_new_process);
@@ -107,12 +111,14 @@ impl<C: Consensus> ReplicaNode<C> {
         {
             self.service.leading.submitted = (agreed, now + REPEAT_PAUSE);
         }
+        let is_demanded = self.service.leading.awaited_after > self.service.leading.demanded_after;
         if self.service.leading.is_unchecked
-            && now >= self.service.leading.check_at
-            && self.submit_own(Kind::Check { is_demanded: false }, None).is_ok()
+            && (is_demanded || now >= self.service.leading.check_at)
+            && self.submit_own(Kind::Check { is_demanded }, None).is_ok()
         {
             let (leading, took) = (&mut self.service.leading, self.state.service.applied.lock().digest_took);
             (leading.is_unchecked, leading.has_new_process) = (false, false);
+            leading.demanded_after = leading.demanded_after.max(leading.awaited_after);
             leading.check_at = now + CHECK_PAUSE.max(took * CHECK_SHARE);
         }
     }

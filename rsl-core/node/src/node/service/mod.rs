@@ -17,6 +17,7 @@ mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use self::agreement::Confirmation;
@@ -92,6 +93,8 @@ struct Sent {
     /// It has named the clock of a majority.
     has_majority: bool,
     has_failed_proof: bool,
+    /// The decree of the newest digest, and that of the checkpoint that needs one. A checkpoint waits for these reports.
+    digests: (Option<Decree>, Option<Decree>),
 }
 
 #[derive(Debug)]
@@ -109,7 +112,7 @@ pub(super) struct Service {
     clock: Offset,
     comparison: Comparison,
     confirmation: Confirmation,
-    /// The engine was told to withhold checkpoints for it.
+    /// It is still awaited.
     is_unconfirmed: bool,
     /// The last look at which the set was serving, or the first look.
     served_at: Option<Instant>,
@@ -192,6 +195,8 @@ impl<C: Consensus> ReplicaNode<C> {
             return None;
         }
         let mut restart = None;
+        let shared = &self.state.service.has_news;
+        self.service.has_news |= shared.load(Ordering::Relaxed) && shared.swap(false, Ordering::Relaxed);
         if mem::take(&mut self.service.has_news) || is_due {
             self.find_present(now, environment);
             self.watch_clocks(now);
@@ -229,7 +234,10 @@ impl<C: Consensus> ReplicaNode<C> {
             let answer = Named::ServiceAnswer(header, self.report(now, Some(member)));
             actions.push(Action::Send(Destination::Connection(connection), answer.into()));
         }
-        let (decree, clock) = (self.state.service.applied.lock().answers.last(), self.service.clock);
+        let (applied, clock) = (self.state.service.applied.lock(), self.service.clock);
+        let (decree, digests) =
+            (applied.answers.last(), (applied.digests.back().map(|(at, _)| *at), applied.to_cover));
+        drop(applied);
         let is_urgent =
             self.service.comparison.has_differences() || self.state.service.repairs.lock().pending.is_some();
         let has_majority = self.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
@@ -245,14 +253,14 @@ impl<C: Consensus> ReplicaNode<C> {
                     || sent.clock.distance(clock) > STEP
                     || (sent.has_majority, sent.has_failed_proof) != (has_majority, has_failed_proof);
                 let has_news = is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT;
-                sent.incarnation == incarnation && !(is_due && has_news)
+                (sent.incarnation, sent.digests) == (incarnation, digests) && !(is_due && has_news)
             };
             if !self.service.sent.get(&member).is_some_and(has_had_it) {
                 let mut report = self.report(now, Some(member));
                 report.wants_answer = wants_answer;
                 self.service.sent.insert(
                     member,
-                    Sent { incarnation, at: now, decree, clock, has_majority, has_failed_proof },
+                    Sent { incarnation, at: now, decree, clock, has_majority, has_failed_proof, digests },
                 );
                 actions.push(Action::Send(
                     Destination::Peer(member),
@@ -281,7 +289,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_sound = !self.state.progress.lacks_state() && !self.state.differs();
         report.reproduced =
             shared.reproduced(&applied).map(|decree| if is_sound { decree } else { Decree::ZERO });
-        report.checkpoint = self.files.current_checkpoint().filter(|_| !self.state.stored.is_on());
+        report.wants_digest_after = self.wanted_digest(&applied).filter(|_| is_sound);
         let shortened = |why: &String| why.chars().take(REASON).collect::<String>().into();
         report.failed_proof = shared.failed_proof.lock().as_ref().map(shortened);
         if self.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
