@@ -112,9 +112,12 @@ fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<C
         }
         // A save that was due earlier may have taken the place of this one.
         member.command(&Request::Checkpoint(decree))?;
-        Ok(Step::Waits(format!(
-            "member {id} has not saved yet; if its application declines, its log says so"
-        )))
+        Ok(Step::Waits(match member.said.unready.as_str() {
+            "" => format!(
+                "member {id} has not saved yet; if its application declines or fails, its log says so"
+            ),
+            why => format!("member {id} has not saved yet, and is not ready: {why}"),
+        }))
     })
 }
 

@@ -129,6 +129,13 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
+    /// A candidate that still asks after the first pause needs this member, and with legacy's timers it would go on asking for long.
+    pub(super) fn on_refused_candidate(&mut self, cx: &Context) {
+        if !self.yields(cx, false) {
+            self.failed_at = None;
+        }
+    }
+
     /// Starts another status round if AttemptPromotion has not led to a candidacy yet.
     pub(super) fn renew_promotion(&mut self, cx: &Context) {
         if cx.role != Role::Secondary {

@@ -79,21 +79,30 @@ fn slow_disks_at_all_secondaries_depose_nobody() {
 /// It is ahead, and its timer is due first. It waits much longer while nobody can fetch its vote [V7-40] [V7-57].
 #[test]
 fn a_primary_that_has_failed_lets_the_others_go_first() {
-    let (fetched, undelivered) = (pause_after_failure(true), pause_after_failure(false));
+    let (fetched, undelivered) = (pause_after_failure(true, false), pause_after_failure(false, false));
     assert!(
         (16..30).contains(&fetched) && (300..350).contains(&undelivered),
         "{fetched} s and {undelivered} s"
     );
 }
 
+/// [V7-57]
+#[test]
+fn a_primary_that_has_failed_does_not_wait_for_a_candidate_that_needs_it() {
+    assert!((16..30).contains(&pause_after_failure(false, true)));
+}
+
 /// Lets a primary fail, and returns after how many seconds it stands again.
-fn pause_after_failure(is_fetched: bool) -> u64 {
+fn pause_after_failure(is_fetched: bool, has_rival: bool) -> u64 {
     let mut replica = TestReplica::primary(|_| {});
     replica.replicate(1, "a");
     replica.wait(12 * SECOND);
     let mut rounds = 0;
     while replica.engine.role() != Role::Preparing {
         let held = replica.engine.status().accepted;
+        if has_rival {
+            replica.receive(2, prepare(at(4, 9, 2), 2));
+        }
         replica.receive(2, status_response(if is_fetched { held } else { at(5, 4, 1) }, held, 2, 0));
         replica.wait(SECOND);
         rounds += 1;
