@@ -130,7 +130,9 @@ impl Engine {
         }
         let newest = self.cx.newest_in(&prepare.header);
         if position.ballot < self.cx.promised || newest.is_behind(&self.cx.newest()) {
-            self.leadership.on_refused_candidate(&self.cx);
+            if position.ballot >= self.cx.promised {
+                self.leadership.on_refused_candidate();
+            }
             // A candidate that is exactly one decree behind gets no answer [HARD-326].
             if position.decree.next() < decree || position.ballot < self.cx.promised || newest.is_linked {
                 self.out.answer_not_accepted(&self.cx, from, 0);

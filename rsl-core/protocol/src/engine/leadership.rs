@@ -57,6 +57,8 @@ pub(super) struct Leadership {
     promotion: Option<Promotion>,
     /// When this replica has last failed as primary.
     failed_at: Option<Instant>,
+    /// It has refused a candidate that is behind it, since it last stood itself.
+    has_refused: bool,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
     status_round_at: Option<Instant>,
@@ -125,15 +127,14 @@ impl Leadership {
     /// Whether it leaves the election to the others: until their timers have run out, and then while a majority has not been able to
     /// fetch what it has proposed. A member that cannot deliver an entry would otherwise win with it again and again [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
-        let pause = 2 * cx.majority_timeout() * if is_alone_ahead { MOST_PAUSES } else { 1 };
+        let pause =
+            2 * cx.majority_timeout() * if is_alone_ahead && !self.has_refused { MOST_PAUSES } else { 1 };
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// A candidate that still asks after the first pause needs this member, and with legacy's timers it would go on asking for long.
-    pub(super) fn on_refused_candidate(&mut self, cx: &Context) {
-        if !self.yields(cx, false) {
-            self.failed_at = None;
-        }
+    /// A candidate that is behind may need this member, and with legacy's timers it does not give up for long.
+    pub(super) const fn on_refused_candidate(&mut self) {
+        self.has_refused = true;
     }
 
     /// Starts another status round if AttemptPromotion has not led to a candidacy yet.

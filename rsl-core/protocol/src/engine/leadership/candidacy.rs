@@ -58,6 +58,7 @@ impl Leadership {
         mut prepare: Prepare,
         is_in_place: bool,
     ) {
+        self.has_refused = false;
         let patience = if is_in_place { cx.majority_timeout() } else { cx.election_delay * CANDIDACY_DELAYS };
         self.promotion = None;
         prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
