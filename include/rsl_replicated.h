@@ -122,7 +122,7 @@ struct Health {
 
 // ---- Errors
 
-// Why a call has failed. Up to Failed these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
+// Why a call has failed. Up to OtherCommand these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
 enum class Code {
     NotLeader = RSL_OUTCOME_NOT_LEADER,
     NotTaken = RSL_OUTCOME_NOT_TAKEN,
@@ -137,9 +137,17 @@ enum class Code {
     TimedOut = RSL_OUTCOME_TIMED_OUT,
     FellBehind = RSL_OUTCOME_FELL_BEHIND,
     Failed = RSL_OUTCOME_FAILED,
+    OtherCommand = RSL_OUTCOME_OTHER_COMMAND,
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
     Reentrant = RSL_E_REENTRANT,  // A callback has made a call that could wait for that callback.
     Exception = RSL_E_CALLBACK,   // The function of a read has thrown, or a command of the stream cannot be decoded.
+};
+
+// What a caller should do after a failure.
+enum class Advice {
+    Retry,    // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
+    Unknown,  // The command may have been executed, so only write_once can be repeated without harm.
+    Refused,  // Nothing was executed, and a repeat at this member would fail in the same way.
 };
 
 // A failure. what() gives the reason.
@@ -155,6 +163,12 @@ public:
     Code code() const noexcept { return code_; }
     // Whether the call certainly had no effect, so that a repeat is harmless.
     bool is_not_executed() const noexcept { return is_not_executed_; }
+    // Whether a repeat is harmless, and whether it is worth it.
+    Advice advice() const noexcept {
+        const bool passes =
+            code_ == Code::NotLeader || code_ == Code::NotTaken || code_ == Code::Busy || code_ == Code::TooEarly || code_ == Code::TimedOut;
+        return !is_not_executed_ ? Advice::Unknown : passes ? Advice::Retry : Advice::Refused;
+    }
     // After a failed write: the member that leads, or an empty text.
     const std::string& leader() const noexcept { return leader_; }
     // Where clients reach that member, or an empty text.
@@ -745,6 +759,35 @@ private:
     bool is_woken_ = false;
 };
 
+// The callback of a call that was complete at once.
+struct Due : Waiter {
+    // One that such a callback causes runs after it, or a callback that repeats a refused write would use up the stack.
+    void run() noexcept {
+        static thread_local Due* last = nullptr;
+        if (Due* earlier = std::exchange(last, this)) {
+            earlier->next = this;
+            return;
+        }
+        // The same rules hold as if the call had been slower.
+        const Inside inside;
+        for (Due* due = this; due;) {
+            try {
+                due->call_back();
+            } catch (...) {
+                report(due->log);
+            }
+            const Owned<Due> done{std::exchange(due, due->next)};
+            // What the callback has captured may make calls when it is destroyed.
+            if (!due) last = nullptr;
+        }
+    }
+    virtual void call_back() = 0;
+    virtual ~Due() = default;
+
+    std::weak_ptr<const Log> log;
+    Due* next = nullptr;
+};
+
 enum class Stage { Running, Awaited, Abandoned, Done };
 
 // A call in flight. The library and the Call each have a share in it, and whichever gives its share up last deletes it. One
@@ -923,33 +966,28 @@ public:
     // Calls the callback exactly once, with a Result<T>. An exception that leaves it is logged.
     template <class Callback> void then(Callback callback) {
         static_assert(std::is_invocable_v<Callback&, Result<T>>, "rsl: the callback of then takes an rsl::Result of the call's value");
-        struct Continuation final : detail::Waiter {
+        struct Continuation final : detail::Due {
             Continuation(Call&& from, Callback&& to) : function(std::move(to)), call(std::move(from)) {}
             void wake() override {
                 const detail::Owned<Continuation> self{this};
-                function(call.take());
+                call_back();
             }
+            void call_back() override { function(call.take()); }
             Callback function;
             Call call;
         };
         detail::Pending<T>* pending = pending_;
         auto* continuation = new Continuation(std::move(*this), std::move(callback));
         if (pending && pending->wake_later(continuation)) return;
-        // The same rules hold as if the call had been slower.
-        const detail::Inside inside;
-        const auto log = pending ? pending->log : std::weak_ptr<const detail::Log>();
-        try {
-            continuation->wake();
-        } catch (...) {
-            detail::report(log);
-        }
+        if (pending) continuation->log = pending->log;
+        continuation->run();
     }
 
     // A future with the value, or with the exception that get would throw.
     std::future<T> future() {
         std::promise<T> promise;
         std::future<T> promised = promise.get_future();
-        then([kept = std::move(promise)](Result<T> outcome) mutable {
+        auto keep = [kept = std::move(promise)](Result<T> outcome) mutable {
             try {
                 if constexpr (std::is_void_v<T>) {
                     outcome.value();
@@ -960,7 +998,13 @@ public:
             } catch (...) {
                 kept.set_exception(std::current_exception());
             }
-        });
+        };
+        // Inside a callback, then would put that off.
+        if (is_done()) {
+            keep(take());
+        } else {
+            then(std::move(keep));
+        }
         return promised;
     }
 

@@ -65,6 +65,9 @@
 // Any other failure. The text gives the reason.
 #define RSL_OUTCOME_FAILED 13
 
+// The client has used the number of this request for another command. Since ABI 1.15.
+#define RSL_OUTCOME_OTHER_COMMAND 14
+
 // Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
 #define RSL_WRITE_ONCE 1
 

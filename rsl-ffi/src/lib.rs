@@ -13,7 +13,7 @@
 //! | `machine.rs`, `lifecycle.rs`, `ends.rs` | a machine: its handle; its start; unload and release |
 //! | `waiting.rs` | keeps two machines from waiting for each other's end |
 //! | `cancel.rs` | how a callback gives up the call that it runs in |
-//! | `system.rs` | stack size, uptime and exit, as legacy has them from the system |
+//! | `system.rs` | stack size, uptime, forks and exit |
 //! | `settings.rs` | settings by name and from the environment; a state on disk |
 //! | `calls.rs`, `queries.rs` | requests and what a running machine is told; what it is asked |
 //! | `members.rs` | member sets handed out |

@@ -1,4 +1,26 @@
-//! What the legacy library takes from the system, and the standard library does not offer.
+//! What the C ABI needs from the system, and the standard library does not offer.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static IS_FORKED: AtomicBool = AtomicBool::new(false);
+
+/// Whether this process is a child that `fork` has made after [`notice_forks`].
+pub(crate) fn is_forked() -> bool {
+    IS_FORKED.load(Ordering::Relaxed)
+}
+
+#[cfg(unix)]
+pub(crate) fn notice_forks() {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    extern "C" fn in_child() {
+        IS_FORKED.store(true, Ordering::Relaxed);
+    }
+    // SAFETY: the handler only stores to an atomic, which a child of `fork` may do.
+    ONCE.call_once(|| _ = unsafe { libc::pthread_atfork(None, None, Some(in_child)) });
+}
+
+#[cfg(windows)]
+pub(crate) const fn notice_forks() {}
 
 /// Threads of the standard library have this stack.
 const LEAST_STACK: usize = 2 << 20;

@@ -3,6 +3,11 @@
 
 #include "states.h"
 
+#ifndef _WIN32
+#include <sys/wait.h>
+#include <unistd.h>
+#endif
+
 inline void results() {
     Entries entries;
     const Replica bank = Replica::start(entries.in(founder(1, 1))).value();
@@ -108,6 +113,48 @@ inline void destruction() {
     doomed->read([](const Bank&) { std::this_thread::sleep_for(50ms); }).then([&](rsl::Result<void>) { doomed.reset(); });
     end.get();
     CHECK(soon([] { return Bank::alive == 0; }));
+}
+
+inline void repeat_write(const Replica& bank, int& left) {
+    bank.write(add(1)).then([&](rsl::Result<Total> total) {
+        if (total.error().advice() == rsl::Advice::Refused && --left > 0) repeat_write(bank, left);
+    });
+}
+
+// Everyday mistakes end in an error, and not in a hang or a crash.
+inline void mistakes() {
+    const Replica bank = Replica::start(founder(1, 1)).value();
+    CHECK(bank.write_once({1, 1}, add(1)).get().value == 1);
+    CHECK(FAILS(OtherCommand, "another command", bank.write_once({1, 1}, add(2))).advice() == rsl::Advice::Refused);
+#ifndef _WIN32
+    const pid_t child = fork();
+    if (child == 0) {
+        alarm(20);
+        FAILS(Stopped, "forked", bank.write(add(1)));
+        bank.stop();
+        _exit(0);
+    }
+    int status = -1;
+    CHECK(waitpid(child, &status, 0) == child && status == 0);
+    CHECK(bank.write(add(1)).get().value == 2);
+#endif
+#ifdef __linux__
+    pthread_attr_t usual;
+    std::size_t usual_size = 0;
+    CHECK(pthread_attr_init(&usual) == 0 && pthread_attr_getstacksize(&usual, &usual_size) == 0);
+    const auto stack_size = [](const Bank&) {
+        pthread_attr_t own;
+        std::size_t size = 0;
+        CHECK(pthread_getattr_np(pthread_self(), &own) == 0 && pthread_attr_getstacksize(&own, &size) == 0);
+        pthread_attr_destroy(&own);
+        return size;
+    };
+    CHECK(bank.read(stack_size).get() >= usual_size);
+#endif
+    bank.stop();
+    int left = 100000;
+    repeat_write(bank, left);
+    CHECK(left == 0);
 }
 
 inline void all_calls_fail(const Replica& bank) {

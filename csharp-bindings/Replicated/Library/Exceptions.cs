@@ -5,7 +5,7 @@ namespace Rsl;
 /// <summary>Why a call has failed.</summary>
 public enum Failure
 {
-    // The numbers from 1 to 13 are the RSL_OUTCOME codes of the C ABI.
+    // The numbers from 1 to 14 are the RSL_OUTCOME codes of the C ABI.
 
     /// <summary>This member does not lead. The exception names the leader, if one is known.</summary>
     NotLeader = 1,
@@ -46,8 +46,24 @@ public enum Failure
     /// <summary>Any other failure. The message gives the reason.</summary>
     Failed = 13,
 
+    /// <summary>The client has used the number of this request for another command.</summary>
+    OtherCommand = 14,
+
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
     WrongSetting = 100,
+}
+
+/// <summary>What a caller should do after a failure.</summary>
+public enum Advice
+{
+    /// <summary>Nothing was executed, and a repeat may succeed: after a pause, or at the leader.</summary>
+    Retry,
+
+    /// <summary>The command may have been executed, so only a write with a <see cref="RequestId"/> can be repeated without harm.</summary>
+    Unknown,
+
+    /// <summary>Nothing was executed, and a repeat at this member would fail in the same way.</summary>
+    Refused,
 }
 
 /// <summary>A call has failed.</summary>
@@ -61,6 +77,10 @@ public sealed class ReplicatedException : Exception
 
     /// <summary>Whether the call has certainly had no effect, so that a repeat is harmless.</summary>
     public bool IsNotExecuted { get; }
+
+    /// <summary>Whether a repeat is harmless, and whether it is worth it.</summary>
+    public Advice Advice => !IsNotExecuted ? Advice.Unknown
+        : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut ? Advice.Retry : Advice.Refused;
 
     /// <summary>After a failed write: the id of the member that leads, if one is known.</summary>
     public string? Leader { get; internal init; }

@@ -13,6 +13,7 @@ public sealed partial class ReplicatedSettings
     /// <summary>The key has the letters of a name. The library gets Name, and errors have Written.</summary>
     private readonly OrderedDictionary<string, (string Name, string Written, string Value)> entries = [];
     private string? section;
+    private IConfigurationProvider[] sources = [];
 
     /// <summary>Where the member keeps its files.</summary>
     public string? Directory { get => this[nameof(Directory)]; set => this[nameof(Directory)] = value; }
@@ -47,10 +48,15 @@ public sealed partial class ReplicatedSettings
     /// with an Id and an Address, or a map from ids to addresses.
     /// </summary>
     /// <exception cref="ReplicatedException">A key has a shape that no setting has, or two keys name one setting.</exception>
-    public static ReplicatedSettings From(IConfiguration configuration)
+    public static ReplicatedSettings From(IConfiguration configuration) => From(configuration, configuration as IConfigurationRoot);
+
+    /// <summary>Reads a section of this root. An array in a later source replaces an earlier one, where .NET would merge them by index.</summary>
+    /// <exception cref="ReplicatedException">A key has a shape that no setting has, or two keys name one setting.</exception>
+    public static ReplicatedSettings From(IConfiguration configuration, IConfigurationRoot? root)
     {
         ArgumentNullException.ThrowIfNull(configuration);
         ReplicatedSettings settings = new() { section = (configuration as IConfigurationSection)?.Path };
+        settings.sources = [.. root?.Providers ?? []];
         settings.Read(configuration, "");
         return settings;
     }
@@ -113,6 +119,15 @@ public sealed partial class ReplicatedSettings
             : throw Wrong(item.Path, "a member needs an Id and an Address");
     }
 
+    /// <summary>An array begins anew in the last source that has its whole first entry. Otherwise old members or subjects would stay.</summary>
+    private IEnumerable<IConfigurationSection> NewestArray(IConfigurationSection[] items)
+    {
+        static IEnumerable<bool> Parts(IConfigurationProvider source, IConfigurationSection item) =>
+            item.GetChildren().DefaultIfEmpty(item).Select(part => source.TryGet(part.Path, out string? value) && value == part.Value);
+        int newest = Array.FindLastIndex(sources, source => Parts(source, items[0]).All(isThere => isThere));
+        return newest < 0 ? items : items.Where(item => sources[newest..].Any(source => Parts(source, item).Contains(true)));
+    }
+
     private void Read(IConfiguration parent, string prefix)
     {
         foreach (IConfigurationSection key in parent.GetChildren())
@@ -129,7 +144,7 @@ public sealed partial class ReplicatedSettings
                 throw Wrong(key.Path, $"{earlier.Written} is the same setting; use one spelling in all sources");
             }
             bool isArray = isList && items.Any(item => item.Key == "0");
-            IEnumerable<string?> values = items.Select(item => isMembers ? Founder(item, isArray) : ListEntry(item));
+            IEnumerable<string?> values = (isArray ? NewestArray(items) : items).Select(item => isMembers ? Founder(item, isArray) : ListEntry(item));
             Set(name, key.Path, items.Length == 0 ? key.Value : string.Join(',', values.Where(value => !string.IsNullOrEmpty(value))));
         }
     }

@@ -16,6 +16,7 @@ static class CallTests
 
         Equal(5, await follower.WriteOnceAsync(new(9, 2), new Withdraw(2)));
         Equal(5, await other.WriteOnceAsync(new(9, 2), new Withdraw(2)));
+        Equal(Advice.Refused, (await Fails(Failure.OtherCommand, async () => await other.WriteOnceAsync(new(9, 2), new Withdraw(1)))).Advice);
         ReplicatedException old = await Fails(Failure.Outdated, async () => await other.WriteOnceAsync(new(9, 1), new Deposit(1)));
         Check(!old.IsNotExecuted);
 

@@ -124,6 +124,33 @@ static class HostTests
         }
     }
 
+    [Test]
+    static async Task ALaterArrayReplacesAnEarlierOne()
+    {
+        using Place place = new(), absent = new();
+        HostApplicationBuilder builder = Builder(place, $"Members:1=2@{absent.Address}");
+        builder.Configuration.AddCommandLine([$"Rsl:Members:0=1@{place.Address}"]);
+        builder.Services.AddReplicated<Sum>(builder.Configuration.GetSection("Rsl"));
+        using IHost host = builder.Build();
+        await host.StartAsync();
+        Equal(1, host.Services.GetRequiredService<IReplicated<Sum>>().Members.Count);
+        await host.StopAsync();
+
+        string[] first = ["Members:0:Id=1", "Members:0:Address=a:1", "Members:1:Id=2", "Members:1:Address=b:2"];
+        Equal("1@c:3,2@b:2", ReplicatedSettings.From(new ConfigurationBuilder().AddCommandLine(first).AddCommandLine(["Members:0:Address=c:3"]).Build()).Members);
+    }
+
+    [Test]
+    static void GenericStatesHaveDistinctHealthChecks()
+    {
+        IConfiguration empty = new ConfigurationBuilder().Build();
+        using ServiceProvider services = new ServiceCollection().AddReplicated<Tagged<int>>(empty).AddReplicated<Tagged<string>>(empty).BuildServiceProvider();
+        var checks = services.GetRequiredService<Microsoft.Extensions.Options.IOptions<HealthCheckServiceOptions>>().Value.Registrations;
+        Equal("rsl:Tagged<Int32> rsl:Tagged<String>", string.Join(' ', checks.Select(check => check.Name)));
+    }
+
+    sealed class Tagged<T> : Sum;
+
     static HostApplicationBuilder Builder(Place place, params string[] more)
     {
         HostApplicationBuilder builder = Host.CreateEmptyApplicationBuilder(null);

@@ -89,6 +89,12 @@ fn state(reading: &Reading) -> State {
             "its application has finished no decree for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
         ));
     }
+    if reading.completing_for >= APPLICATION_STUCK {
+        let seconds = reading.completing_for.as_secs();
+        return State::Fails(format!(
+            "a callback has blocked all its calls for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
+        ));
+    }
     match reading.of_loop.as_ref().map(|part| &part.unready) {
         Some(None) => State::Ready,
         Some(Some(why)) => State::Waits(why.clone()),

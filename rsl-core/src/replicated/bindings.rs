@@ -10,6 +10,7 @@ use crate::replica::shared::Replicas;
 
 pub use super::named::Named;
 pub use crate::node::replicated::Objects;
+pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 
 /// Makes an empty state in memory.
 pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
@@ -34,6 +35,12 @@ pub async fn start<A: Replicable>(
 #[must_use]
 pub fn with_log(settings: Settings, log: u32) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
+}
+
+/// Lets the health of the replica show when the thread that completes its calls is stuck.
+#[must_use]
+pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settings {
+    settings.setup(move |setup| crate::replica::Setup { completions: Some(Arc::clone(&stopwatch)), ..setup })
 }
 
 /// Whether the commands of a batch need no check for unknown fields.

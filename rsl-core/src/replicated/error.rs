@@ -54,6 +54,9 @@ pub enum WriteError {
         /// The client's next request needs a higher number than this.
         up_to: u64,
     },
+    /// This client has used the same number for another command, for instance because its counter has begun again. Nothing was executed.
+    #[error("this client has used the number of the request for another command")]
+    OtherCommand,
     /// The checkpoint was taken, but not copied.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
@@ -63,10 +66,35 @@ pub enum WriteError {
     Unproven(String),
 }
 
+/// What a caller should do after a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Advice {
+    /// Nothing was executed, and a repeat may succeed: after a pause, or at the leader. In HTTP that is 503.
+    Retry,
+    /// The command may have been executed, so only a numbered request can be repeated without harm. In HTTP that is 504.
+    Unknown,
+    /// Nothing was executed, and a repeat at this member would fail in the same way.
+    Refused,
+}
+
 impl WriteError {
+    /// Whether a repeat is harmless, and whether it is worth it.
+    #[must_use]
+    pub const fn advice(&self) -> Advice {
+        match self {
+            WriteError::NotLeader(_)
+            | WriteError::NotTaken
+            | WriteError::Busy
+            | WriteError::TooEarly { .. } => Advice::Retry,
+            _ if self.is_not_executed() => Advice::Refused,
+            _ => Advice::Unknown,
+        }
+    }
+
     pub(super) const fn unanswered(why: NoAnswer) -> WriteError {
         match why {
             NoAnswer::Outdated => WriteError::Outdated,
+            NoAnswer::OtherCommand => WriteError::OtherCommand,
             NoAnswer::Lost => WriteError::AnswerLost,
             NoAnswer::Forgotten { up_to } => WriteError::Forgotten { up_to },
         }

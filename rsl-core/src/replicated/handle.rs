@@ -21,8 +21,9 @@ use super::{
     Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
-use crate::node::replicated::{Admission, Kind, Objects};
+use crate::node::replicated::{Admission, Application as _, Kind, Objects, Request};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
+use crate::runtime::service_threads::service_thread;
 use crate::types::{Decree, MemberId, MemberSet};
 
 /// How long a member waits for the answers to its writes before it ends, and a leader for its successor.
@@ -121,7 +122,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> std::io::Result<T> {
     let (sender, receiver) = oneshot::channel();
     let run = move || drop(sender.send(catch_unwind(AssertUnwindSafe(body))));
-    std::thread::Builder::new().name("rsl call".to_owned()).spawn(run)?;
+    service_thread("rsl call").spawn(run)?;
     receiver.await.map_err(std::io::Error::other)?.map_err(|payload| {
         let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
         std::io::Error::other(format!("it has panicked: {}", text.unwrap_or("(no text)")))
@@ -209,11 +210,16 @@ impl<A: Replicable> Replicated<A> {
     /// From the last row on, a new client with a low number gets that error too, because nothing tells it from a forgotten one. The
     /// error names the number to exceed.
     ///
+    /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the encoded forms, apart from the
+    /// order within a JSON object, so keep sets in a command sorted.
+    ///
     /// # Errors
     /// Like [`write`](Self::write), and those of the table.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
         let mut request = self.request(Kind::Numbered(id), command, None).await?;
         let Inner { replica, machine, .. } = &*self.0;
+        let command = Request::parse(&request).expect("it was just encoded").command;
+        let id = (id, Typed::<A>::fingerprint(command));
         let call = loop {
             let slot = match machine.numbered_slots.try_acquire() {
                 Ok(slot) => slot,

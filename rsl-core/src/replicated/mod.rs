@@ -104,7 +104,7 @@ pub use backups::{restore_backup, restore_backup_until, restore_backup_with_toke
 pub use batch::Batch;
 pub use codec::Codec;
 pub use control::ReplicaControl;
-pub use error::{ChangeError, ReadError, WriteError};
+pub use error::{Advice, ChangeError, ReadError, WriteError};
 pub use handle::{Leader, Progress, Replicated};
 pub use on_disk::{DiskApplication, OnDisk, StoreResult};
 #[doc(inline)]

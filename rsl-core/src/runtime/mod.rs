@@ -6,6 +6,7 @@ mod group;
 mod journal;
 mod log_lines;
 mod polling;
+pub(crate) mod service_threads;
 mod spawner;
 
 use std::fmt;

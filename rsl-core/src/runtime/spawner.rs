@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread::Builder;
 
 use super::Runtime;
+use super::service_threads::service_thread;
 use crate::threads::{Threads, Workers};
 
 /// The priority of a thread, with the numbers of the legacy `ThreadPriority` [API-51].
@@ -33,7 +34,7 @@ pub struct NativeThreads;
 
 impl ThreadSpawner for NativeThreads {
     fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        Runtime::process().0.threads.start(Builder::new().name(name.to_owned()), body)
+        Runtime::process().0.threads.start(service_thread(name), body)
     }
 }
 
@@ -50,7 +51,7 @@ impl ThreadSpawner for ThreadsWithStack {
 /// A thread of the runtime for each body.
 impl ThreadSpawner for Threads {
     fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        self.start(Builder::new().name(name.to_owned()), body)
+        self.start(service_thread(name), body)
     }
 }
 

@@ -20,7 +20,8 @@ pub fn unknown_variables() -> Vec<String> {
 /// The warning never has the value, which may be a password under a misspelt name.
 fn doubt(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
-    let rest = capitals.strip_prefix("RSL_")?;
+    // With two underscores it is a key of a .NET configuration, such as `Rsl__Id`.
+    let rest = capitals.strip_prefix("RSL_").filter(|rest| !rest.starts_with('_'))?;
     let name = if cfg!(windows) { &capitals } else { written };
     let meant = Setting::find(rest).or_else(|| Setting::find(rest.strip_suffix("_DIR")?));
     let is_known = ALL.iter().any(|setting| setting.variable() == name)
@@ -85,6 +86,7 @@ mod tests {
         for known in ["PATH", "RSL", "RSL_JOURNAL", "RSL_LOG", "RSL_TLS_CERTS", "RSL_GOLDEN_DIR"] {
             assert_eq!(doubt(known), None);
         }
+        assert_eq!(doubt("Rsl__Tls__Issuers"), None);
         let warning = doubt("RSL_JURNAL").unwrap();
         assert!(warning.contains("\"RSL_JURNAL\" is ignored, because no setting has this name"), "{warning}");
         for (near, meant) in [

@@ -46,6 +46,8 @@ pub struct Setup {
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
     /// For the C ABI: the number of the callback that takes its log entries.
     pub(crate) log: Option<u32>,
+    /// For the C ABI: times the callbacks that complete calls.
+    pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
 }
 
 /// A disk in a setup.
@@ -80,6 +82,7 @@ impl Setup {
             trunks: None,
             disk: None,
             cut_off: None,
+            completions: None,
             log: None,
         }
         .within_memory()

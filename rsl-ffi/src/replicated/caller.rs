@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_task::Runnable;
+use rsl_core::replicated::bindings::{Stopwatch, service_thread};
 use rsl_core::replicated::{Applied, ChangeError, Leader, Position, ReadError, StreamError, WriteError};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot};
@@ -26,6 +27,7 @@ struct Thread {
     runtime: Handle,
     /// Takes the calls that can continue.
     woken: mpsc::UnboundedSender<Runnable>,
+    stopwatch: Arc<Stopwatch>,
     _alive: oneshot::Sender<()>,
 }
 
@@ -95,13 +97,17 @@ impl Caller {
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
         let ((_alive, ended), (woken, mut calls)) =
             (oneshot::channel(), mpsc::unbounded_channel::<Runnable>());
+        let stopwatch = Arc::<Stopwatch>::default();
+        let own = Arc::clone(&stopwatch);
         runtime.spawn(async move {
             while let Some(call) = calls.recv().await {
-                call.run();
+                own.time(|| {
+                    call.run();
+                });
             }
         });
         let (caller, table) = (
-            Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, _alive })),
+            Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, stopwatch, _alive })),
             Arc::clone(table),
         );
         let run = move || {
@@ -109,12 +115,16 @@ impl Caller {
             drop(runtime);
             drop(table);
         };
-        std::thread::Builder::new().name("rsl calls".to_owned()).spawn(run).map_err(failed)?;
+        service_thread("rsl calls").spawn(run).map_err(failed)?;
         Ok(caller)
     }
 
     pub(super) fn runtime(&self) -> &Handle {
         &self.0.runtime
+    }
+
+    pub(super) fn stopwatch(&self) -> Arc<Stopwatch> {
+        Arc::clone(&self.0.stopwatch)
     }
 
     /// A task of tokio could not begin on another thread. The future is made inside the task, which would otherwise have room for it twice.
@@ -221,6 +231,7 @@ impl From<WriteError> for Outcome {
             WriteError::Stopped => RSL_OUTCOME_STOPPED,
             WriteError::Unknown(_) => RSL_OUTCOME_UNKNOWN,
             WriteError::Outdated => RSL_OUTCOME_OUTDATED,
+            WriteError::OtherCommand => RSL_OUTCOME_OTHER_COMMAND,
             WriteError::AnswerLost => RSL_OUTCOME_ANSWER_LOST,
             WriteError::Forgotten { .. } => RSL_OUTCOME_FORGOTTEN,
             _ => RSL_OUTCOME_FAILED,

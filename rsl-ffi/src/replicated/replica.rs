@@ -15,6 +15,7 @@ use super::types::*;
 use crate::codes::{RSL_E_CONFIG, RSL_E_STATE, rsl_status};
 use crate::fatal::c_text;
 use crate::guard::{self, Fail};
+use crate::system;
 
 /// A member that runs, with the thread of its calls.
 pub(super) type Running = (Replicated<Foreign>, Caller);
@@ -50,12 +51,26 @@ pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result
     Named::new(settings.iter().map(pair).collect::<Result<_, Fail>>()?).map_err(wrong_setting)
 }
 
+/// A child of `fork` has none of the library's threads, so whatever waits for one would wait for ever.
+pub(super) fn check_process() -> Result<(), Fail> {
+    if system::is_forked() {
+        return Err(Fail::new(
+            RSL_E_STATE,
+            "this process was forked after a replica had started: fork before the start",
+        ));
+    }
+    Ok(())
+}
+
 /// Runs a start. If that fails, the application has been released when this returns.
 pub(super) fn starting<T>(
     application: rsl_application,
     start: impl FnOnce(Arc<Table>, Arc<Released>) -> Result<T, Fail>,
 ) -> Result<T, Fail> {
     let table = Table::new(application)?;
+    check_process()?;
+    system::notice_forks();
+    bindings::set_service_stack(system::stack_size());
     let released = Arc::clone(&table.released);
     let start = std::panic::AssertUnwindSafe(|| start(table, Arc::clone(&released)));
     let started =
@@ -69,6 +84,7 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let store = if table.is_on_disk() { named.make_store().map_err(failed)? } else { PathBuf::new() };
     let (caller, first, again) = (Caller::start(table)?, table.create(&store), Arc::clone(table));
     first.state().map_err(failed)?;
+    let settings = bindings::with_completions(settings, caller.stopwatch());
     let create =
         (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
     // This thread may be that of another replica's calls, where no runtime can be entered.
@@ -117,6 +133,7 @@ impl rsl_replica {
     /// `inside` is the strictest kind of callback that may make the call.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
         inside.at_most()?;
+        check_process()?;
         self.slot.read().clone().ok_or_else(|| Fail::new(RSL_E_STATE, "the replica has been stopped"))
     }
 
@@ -145,6 +162,7 @@ impl rsl_replica {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_stop(replica: *const rsl_replica) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
+        check_process()?;
         replica.stop();
         Ok(())
     })
@@ -157,6 +175,7 @@ pub unsafe extern "C" fn rsl_replica_stop(replica: *const rsl_replica) -> rsl_st
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_free(replica: *mut rsl_replica) {
     guard!(caught, [handle = borrow(replica)] {
+        check_process()?;
         handle.stop();
         // SAFETY: `Box::into_raw` has made the handle, and the caller gives it up.
         drop(unsafe { Box::from_raw(replica) });

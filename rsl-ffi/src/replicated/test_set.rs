@@ -138,6 +138,7 @@ pub unsafe extern "C" fn rsl_test_set_start(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
     guard!(caught, [set = borrow_mut(set)] {
+        super::replica::check_process()?;
         // SAFETY: `Box::into_raw` has made the handle, and the caller gives it up.
         let rsl_test_set { set, slots, caller, released } = *unsafe { Box::from_raw(set) };
         slots.iter().for_each(|slot| *slot.write() = None);

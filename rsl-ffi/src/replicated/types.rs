@@ -40,6 +40,8 @@ pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
 pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
+/// The client has used the number of this request for another command. Since ABI 1.15.
+pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
 
 /// Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;

@@ -17,7 +17,7 @@ namespace Microsoft.Extensions.DependencyInjection;
 /// </summary>
 public static class ReplicatedServices
 {
-    /// <summary>Adds a member with a state in memory. <see cref="ReplicatedSettings.From"/> reads the configuration.</summary>
+    /// <summary>Adds a member with a state in memory. <see cref="ReplicatedSettings.From(IConfiguration, IConfigurationRoot)"/> reads the configuration.</summary>
     public static IServiceCollection AddReplicated<TState>(this IServiceCollection services, IConfiguration configuration)
         where TState : class, IReplicatedState, new() =>
         Add<TState>(services, configuration, static (_, settings) => Application.InMemory(static () => new TState(), settings, isSeparate: true));
@@ -40,6 +40,16 @@ public static class ReplicatedServices
         return Add<TState>(services, configuration, (provider, settings) => Application.Of(store => open(provider, store), settings));
     }
 
+    private static string NameOf(Type type) =>
+        type.IsGenericType ? $"{type.Name.Split('`')[0]}<{string.Join(',', type.GenericTypeArguments.Select(NameOf))}>" : type.Name;
+
+    /// <summary>A section does not name its root. That of the host counts if it has the same section.</summary>
+    private static IConfigurationRoot? RootOf(IConfiguration configuration, IServiceProvider provider) =>
+        configuration is IConfigurationSection section && provider.GetService<IConfiguration>() is IConfigurationRoot root
+            && root.GetSection(section.Path).AsEnumerable().SequenceEqual(section.AsEnumerable())
+            ? root
+            : configuration as IConfigurationRoot;
+
     private static IServiceCollection Add<TState>(
         IServiceCollection services, IConfiguration configuration, Func<IServiceProvider, ReplicatedSettings, Application> application)
     {
@@ -50,14 +60,14 @@ public static class ReplicatedServices
         }
         services.AddSingleton(provider =>
         {
-            ReplicatedSettings settings = ReplicatedSettings.From(configuration);
+            ReplicatedSettings settings = ReplicatedSettings.From(configuration, RootOf(configuration, provider));
             (settings.LoggerFactory, settings.MeterFactory) = (provider.GetService<ILoggerFactory>(), provider.GetService<IMeterFactory>());
             return new HostedMember<TState>(new(application(provider, settings)), settings);
         });
         services.AddSingleton<IReplicated<TState>>(static provider => provider.GetRequiredService<HostedMember<TState>>().Replica);
         services.AddSingleton<IHostedService>(static provider => provider.GetRequiredService<HostedMember<TState>>());
         services.AddHealthChecks().Add(new HealthCheckRegistration(
-            $"rsl:{typeof(TState).Name}", static provider => provider.GetRequiredService<HostedMember<TState>>(), null, ["rsl"]));
+            $"rsl:{NameOf(typeof(TState))}", static provider => provider.GetRequiredService<HostedMember<TState>>(), null, ["rsl"]));
         return services;
     }
 }

@@ -34,6 +34,11 @@ pub trait Application {
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
     /// `None` for a state in memory.
     fn as_store(&mut self) -> Option<&mut dyn Store>;
+    /// A hash that the repeat of a command has too.
+    #[must_use]
+    fn fingerprint(command: &[u8]) -> u64 {
+        super::fingerprint::fingerprint(command)
+    }
 }
 
 /// The notes of a state on disk.

@@ -33,6 +33,8 @@ pub enum NoAnswer {
     Outdated,
     /// It was executed or skipped before, and its answer cannot be repeated.
     Lost,
+    /// Its number belongs to another command.
+    OtherCommand,
     /// It may have been executed before its client was forgotten.
     Forgotten {
         /// The highest number that the client may have used.
@@ -48,6 +50,7 @@ pub struct Batch<'a, Answer> {
     pub(super) rules: &'a Rules,
     pub(super) is_trusted: bool,
     pub(super) clients: &'a RwLock<Clients>,
+    pub(super) fingerprint: fn(&[u8]) -> u64,
     pub(super) answers: &'a mut Answers,
     /// Is told the index of each command before it is applied, and `None` after the last one.
     pub(super) applying: &'a mut dyn FnMut(Option<u32>),
@@ -91,7 +94,7 @@ impl<T: Answer> Batch<'_, T> {
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
             let at = Position { decree: self.vote.decree(), index };
             let id = match request.kind {
-                Kind::Numbered(id) | Kind::Checked(id) => Some(id),
+                Kind::Numbered(id) | Kind::Checked(id) => Some((id, (self.fingerprint)(request.command))),
                 _ => None,
             };
             let done = match request.kind {
@@ -121,16 +124,15 @@ impl<T: Answer> Batch<'_, T> {
     }
 
     /// The answer to a request that must not be applied.
-    fn repeat(&mut self, id: RequestId, kind: Kind) -> Option<Result<T, NoAnswer>> {
+    fn repeat(&mut self, (id, fingerprint): Numbered, kind: Kind) -> Option<Result<T, NoAnswer>> {
         let mut clients = self.clients.write();
         if matches!(kind, Kind::Checked(_)) && clients.begin_checking() {
             self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
         }
-        repeated(clients.find(id.client, id.number))
-            .or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
+        repeated(&clients, (id, fingerprint)).or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
     }
 
-    fn note_answer(&mut self, index: u32, id: Option<RequestId>, answer: &T) {
+    fn note_answer(&mut self, index: u32, id: Option<Numbered>, answer: &T) {
         let encoded = self.answers.add(index, answer);
         let Some(id) = id else { return };
         if let Err(error) = &encoded {
@@ -140,16 +142,27 @@ impl<T: Answer> Batch<'_, T> {
         self.remember(id, answer);
     }
 
-    fn remember(&mut self, id: RequestId, answer: Option<Vec<u8>>) {
-        self.notebook.iter_mut().for_each(|(notebook, _)| notebook.answered(id, answer.as_deref()));
-        self.clients.write().answered(id.client, id.number, answer);
+    fn remember(&mut self, (id, fingerprint): Numbered, answer: Option<Vec<u8>>) {
+        self.notebook
+            .iter_mut()
+            .for_each(|(notebook, _)| notebook.answered(id, Some(fingerprint), answer.as_deref()));
+        let mut clients = self.clients.write();
+        clients.answered(id.client, id.number, answer);
+        clients.set_fingerprint(id.client, Some(fingerprint));
     }
 }
 
+/// A request with the fingerprint of its command.
+type Numbered = (RequestId, u64);
+
 /// The answer to a request that is not new.
-pub(super) fn repeated<T: Answer>(known: Known<'_>) -> Option<Result<T, NoAnswer>> {
-    match known {
+pub(super) fn repeated<T: Answer>(
+    clients: &Clients,
+    (id, fingerprint): Numbered,
+) -> Option<Result<T, NoAnswer>> {
+    match clients.find(id.client, id.number) {
         Known::New => None,
+        Known::Answered(_) if clients.has_other_command(id, fingerprint) => Some(Err(NoAnswer::OtherCommand)),
         Known::Answered(answer) => {
             Some(answer.and_then(|answer| T::decode(answer).ok()).ok_or(NoAnswer::Lost))
         }

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
-use super::request::Time;
+use super::request::{RequestId, Time};
 
 /// The clients that are remembered. The one that has been silent longest is forgotten first.
 pub(super) const MAX_CLIENTS: usize = 10_000;
@@ -32,6 +32,8 @@ struct Client {
     number: u64,
     /// `None` if the answer has no encoded form, or was dropped.
     answer: Option<Box<[u8]>>,
+    /// That of its command. An earlier release has saved none.
+    fingerprint: Option<u64>,
     /// When it made that request, in requests of all clients.
     used: u64,
 }
@@ -137,6 +139,29 @@ impl Clients {
         }
     }
 
+    /// Whether the number of this request is known to belong to another command [V7-61].
+    pub(super) fn has_other_command(&self, id: RequestId, fingerprint: u64) -> bool {
+        let known = self.clients.get(&id.client).filter(|known| known.number == id.number);
+        known.and_then(|known| known.fingerprint).is_some_and(|known| known != fingerprint)
+    }
+
+    /// Notes the command of the request that was answered last.
+    pub(super) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<u64>) {
+        self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
+    }
+
+    /// Reads one record. If it repeats the client's request, the earlier record has a fingerprint in place of an answer.
+    pub(super) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        let (client, number, answer) = read_answer(from)?;
+        let fingerprint = match self.find(client, number) {
+            Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes),
+            _ => None,
+        };
+        self.answered(client, number, answer);
+        self.set_fingerprint(client, fingerprint);
+        Ok(())
+    }
+
     /// For a client that is not remembered: the highest number that it may have used.
     pub(super) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
         let earlier = self.earlier.as_ref().and_then(|earlier| earlier.up_to(client));
@@ -159,7 +184,7 @@ impl Clients {
     pub(super) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
         let answer = answer.filter(|answer| answer.len() <= MAX_ANSWER_BYTES).map(Vec::into_boxed_slice);
         self.requests += 1;
-        let known = Client { number, answer, used: self.requests };
+        let known = Client { number, answer, fingerprint: None, used: self.requests };
         self.answer_bytes += known.answer_len();
         self.by_use.insert(known.used, client);
         if let Some(before) = self.clients.insert(client, known) {
@@ -193,10 +218,20 @@ impl Clients {
         }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
-        into.write_u64::<LE>(self.by_use.len() as u64)?;
+        // No release reads more records than `MAX_CLIENTS`, so the oldest fingerprints may have to be left out.
+        let fingerprints = self.clients.values().filter(|known| known.fingerprint.is_some()).count();
+        let mut left_out = (self.clients.len() + fingerprints).saturating_sub(MAX_CLIENTS);
+        into.write_u64::<LE>((self.clients.len() + fingerprints - left_out) as u64)?;
         for client in self.by_use.values() {
             let known = &self.clients[client];
-            write_answer(*client, known.number, known.answer.as_deref(), into)?;
+            let fingerprint = known.fingerprint.filter(|_| left_out == 0);
+            left_out -= usize::from(fingerprint != known.fingerprint);
+            write_records(
+                RequestId { client: *client, number: known.number },
+                fingerprint,
+                known.answer.as_deref(),
+                into,
+            )?;
         }
         if has_forgotten { self.forgotten.save(into) } else { Ok(()) }
     }
@@ -216,8 +251,7 @@ impl Clients {
             ));
         }
         for _ in 0..read_count(from, MAX_CLIENTS)? {
-            let (client, last, answer) = read_answer(from)?;
-            clients.answered(client, last, answer);
+            clients.read_record(from)?;
         }
         if magic == *MAGIC_FORGOTTEN {
             clients.forgotten = Forgotten::load(from)?;
@@ -226,20 +260,25 @@ impl Clients {
     }
 }
 
-pub(super) fn write_answer(
-    client: u64,
-    number: u64,
+/// The fingerprint has a record of its own before that of the answer. For an earlier release, the second replaces the first.
+pub(super) fn write_records(
+    id: RequestId,
+    fingerprint: Option<u64>,
     answer: Option<&[u8]>,
     into: &mut dyn Write,
 ) -> io::Result<()> {
-    for number in [client, number, answer.map_or(UNKNOWN, |answer| answer.len() as u64)] {
-        into.write_u64::<LE>(number)?;
+    let fingerprint = fingerprint.map(u64::to_le_bytes);
+    for bytes in fingerprint.iter().map(|bytes| Some(&bytes[..])).chain([answer]) {
+        for number in [id.client, id.number, bytes.map_or(UNKNOWN, |bytes| bytes.len() as u64)] {
+            into.write_u64::<LE>(number)?;
+        }
+        into.write_all(bytes.unwrap_or_default())?;
     }
-    into.write_all(answer.unwrap_or_default())
+    Ok(())
 }
 
 /// A client, the number of its request, and the answer.
-pub(super) fn read_answer(from: &mut dyn Read) -> io::Result<(u64, u64, Option<Vec<u8>>)> {
+fn read_answer(from: &mut dyn Read) -> io::Result<(u64, u64, Option<Vec<u8>>)> {
     let (client, number, length) = (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
     if length == UNKNOWN {
         return Ok((client, number, None));
@@ -319,6 +358,31 @@ mod tests {
         let mut rest = &long[..];
         assert_eq!(Clients::load(&mut rest).unwrap().0.find(7, 3), Known::Answered(None));
         assert_eq!(rest, b"state");
+    }
+
+    /// [V7-61]
+    #[test]
+    fn a_checkpoint_has_as_many_fingerprints_as_fit() {
+        let first = |client| RequestId { client, number: 1 };
+        for (count, kept) in [(3, 3), (MAX_CLIENTS as u64 - 2, 2)] {
+            let mut clients = Clients::default();
+            for client in 0..count {
+                clients.answered(client, 1, Some(vec![7; 8]));
+                clients.set_fingerprint(client, Some(client));
+            }
+            let loaded = Clients::load(&mut &saved(&clients)[..]).unwrap().0;
+            let refusing = (0..count).filter(|client| loaded.has_other_command(first(*client), u64::MAX));
+            assert!(refusing.eq(count - kept..count));
+            for client in 0..count {
+                assert!(!loaded.has_other_command(first(client), client));
+                assert_eq!(loaded.find(client, 1), Known::Answered(Some(&[7; 8])));
+            }
+        }
+        let mut clients = Clients::default();
+        clients.answered(7, 3, Some(b"yes".to_vec()));
+        clients.set_fingerprint(7, Some(9));
+        let records = [2, 7, 3, 8, 9, 7, 3, 3].map(u64::to_le_bytes);
+        assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
     }
 
     /// The oldest answers make room. Their requests remain known.

@@ -11,6 +11,7 @@
 //! | `proof` | whether a checkpoint brings the state back |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
+//! | `fingerprint` | whether a repeat has the same command |
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
 //! | `alarm` | when the leader submits a request that only brings its time |
@@ -21,6 +22,7 @@ mod answers;
 mod application;
 mod batch;
 mod clients;
+mod fingerprint;
 mod machine;
 mod notes;
 mod proof;

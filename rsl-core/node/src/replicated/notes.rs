@@ -6,12 +6,12 @@
 //! | 1 | the rules and the clients of `write_once`, as a checkpoint has them |
 //! | from 2 | the answers to them since then, a batch each |
 
-use std::io::{self, Read};
+use std::io;
 
 use byteorder::{LE, ReadBytesExt as _};
 use rsl_core_storage::StoredPosition;
 
-use super::clients::{Clients, read_answer, write_answer};
+use super::clients::{Clients, write_records};
 use super::request::Time;
 use super::{RequestId, Rules, load_head};
 
@@ -80,15 +80,14 @@ impl Notebook {
             }
             notebook.later += bytes.len();
             while !rest.is_empty() {
-                let (client, number, answer) = read_answer(&mut rest as &mut dyn Read)?;
-                clients.answered(client, number, answer);
+                clients.read_record(&mut rest)?;
             }
         }
         Ok((notebook, time, rules, clients))
     }
 
-    pub(super) fn answered(&mut self, id: RequestId, answer: Option<&[u8]>) {
-        write_answer(id.client, id.number, answer, &mut self.answers).expect("memory takes it");
+    pub(super) fn answered(&mut self, id: RequestId, fingerprint: Option<u64>, answer: Option<&[u8]>) {
+        write_records(id, fingerprint, answer, &mut self.answers).expect("memory takes it");
     }
 
     /// The rules have changed, or the clients have in another way than by an answer.
@@ -142,7 +141,7 @@ mod tests {
         let position = StoredPosition { set: SetId::from_bytes([9; 16]), decree: Decree(5) };
         for (key, start) in [(1_u32, [&b"RSLAPP01"[..], &numbers(&[1])].concat()), (2, Vec::new())] {
             let id = RequestId { client: 7, number: key.into() };
-            notebook.answered(id, Some(b"yes"));
+            notebook.answered(id, None, Some(b"yes"));
             clients.answered(id.client, id.number, Some(b"yes".to_vec()));
             let answers = [&start[..], &numbers(&[7, id.number, 3]), b"yes"].concat();
             let head = [&b"RSLNOTE1"[..], &[9; 16], &numbers(&[5, 6]), &key.to_le_bytes()].concat();
@@ -162,7 +161,7 @@ mod tests {
         for number in 1..3000 {
             let (id, answer) = (RequestId { client: number % 7, number }, vec![1; 1000]);
             if number % 3 > 0 {
-                notebook.answered(id, Some(&answer));
+                notebook.answered(id, None, Some(&answer));
                 clients.answered(id.client, id.number, Some(answer));
             }
             let position = StoredPosition { set: None, decree: Decree(number) };

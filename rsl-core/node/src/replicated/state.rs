@@ -113,6 +113,7 @@ impl<A: Application> State<A> {
             rules,
             is_trusted,
             clients,
+            fingerprint: A::fingerprint,
             answers,
             applying,
             notebook,

@@ -99,7 +99,7 @@ impl<A: Application> Core<A> {
         service.time(own, now).map(Some).ok_or(TooEarly::Clocks)
     }
 
-    /// Calls `submit` if a request of [`Kind::Numbered`] may enter the log. The caller holds one of the [`NUMBERED_SLOTS`].
+    /// Calls `submit` if a request of [`Kind::Numbered`] may enter the log. It comes with its [`Application::fingerprint`]. The caller holds one of the [`NUMBERED_SLOTS`].
     /// `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending: until then the core is in an earlier term.
     ///
     /// Once in the log, the repeat of a forgotten client is executed, as by every release. So the leader keeps it out. The first
@@ -107,7 +107,7 @@ impl<A: Application> Core<A> {
     /// few for its client to be forgotten before the repeat is executed.
     pub fn submit_numbered<Call>(
         &self,
-        id: RequestId,
+        (id, fingerprint): (RequestId, u64),
         is_leader: bool,
         submit: impl FnOnce() -> Call,
     ) -> Admission<A::Answer, Call> {
@@ -119,7 +119,7 @@ impl<A: Application> Core<A> {
         if !self.is_recovered() {
             return Admission::Recovering;
         }
-        repeated(clients.find(id.client, id.number))
+        repeated(&clients, (id, fingerprint))
             .or_else(|| forgotten(id, clients.forgotten_up_to(id.client)).map(Err))
             .map_or_else(|| Admission::Submitted(submit()), Admission::Known)
     }

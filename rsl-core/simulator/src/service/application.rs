@@ -108,6 +108,10 @@ impl Model {
 impl Application for Model {
     type Answer = Vec<u8>;
 
+    fn fingerprint(command: &[u8]) -> u64 {
+        super::audit::fingerprint(command)
+    }
+
     fn traits(&mut self) -> Traits {
         Traits { keeps_time: self.is_timed, has_digest: self.build.has_digest, version: self.build.version }
     }

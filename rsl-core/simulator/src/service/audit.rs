@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rsl_core_node::replicated::{Done, Kind, NoAnswer, Position, Request, RequestId, Time};
 use rsl_core_protocol::types::Decree;
-use rsl_core_protocol::wire::Vote;
+use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::build::needs;
 use super::{Executed, POISON};
@@ -12,10 +12,15 @@ use crate::checker::Violation;
 
 pub(super) type Check = Result<(), Violation>;
 
+/// Every attempt has a payload of its own. Most count as the same command, and a few as another one.
+pub(super) fn fingerprint(command: &[u8]) -> u64 {
+    u64::from(checksum(command).is_multiple_of(8))
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Audit {
-    /// Where each numbered request was applied, and its answer, by client and number.
-    applied: BTreeMap<(u64, u64), (Position, Vec<u8>)>,
+    /// Where each numbered request was applied, its answer and its fingerprint, by client and number.
+    applied: BTreeMap<(u64, u64), (Position, Vec<u8>, u64)>,
     /// The time and the version of the set after each decree.
     times: BTreeMap<Decree, (Time, u32)>,
 }
@@ -55,7 +60,7 @@ impl Audit {
                 _ => {}
             }
             if *done != Done::Skipped || !request.command.starts_with(POISON) {
-                self.outcome(request.kind, Position { decree, index }, done)?;
+                self.outcome(&request, Position { decree, index }, done)?;
             }
         }
         if executed.version != version {
@@ -71,18 +76,23 @@ impl Audit {
         Ok(())
     }
 
-    fn outcome(&mut self, kind: Kind, at: Position, done: &Done<Vec<u8>>) -> Check {
-        match (kind, done) {
+    fn outcome(&mut self, request: &Request<'_>, at: Position, done: &Done<Vec<u8>>) -> Check {
+        let fingerprint = fingerprint(request.command);
+        match (request.kind, done) {
             (Kind::Numbered(id) | Kind::Checked(id), Done::Applied(answer)) => {
-                if self.due_to_repeat(id, at).is_some() {
+                if self.due_to_repeat((id, fingerprint), at).is_some() {
                     let text =
                         format!("{id:?} is applied at {at:?}, after itself or a later request of its client");
                     return Err(Violation::new("at most once", text));
                 }
-                self.applied.entry((id.client, id.number)).or_insert_with(|| (at, answer.clone()));
+                self.applied
+                    .entry((id.client, id.number))
+                    .or_insert_with(|| (at, answer.clone(), fingerprint));
                 Ok(())
             }
-            (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => self.repeated(id, at, answer),
+            (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => {
+                self.repeated((id, fingerprint), at, answer)
+            }
             (Kind::Command, Done::Applied(_))
             | (Kind::Checkpoint, Done::Checkpoint)
             | (
@@ -99,13 +109,27 @@ impl Audit {
     }
 
     /// What a request at this position must get, unless it is new. The clients are too few for the set to forget any.
-    fn due_to_repeat(&self, id: RequestId, at: Position) -> Option<Result<Vec<u8>, NoAnswer>> {
+    fn due_to_repeat(
+        &self,
+        (id, fingerprint): (RequestId, u64),
+        at: Position,
+    ) -> Option<Result<Vec<u8>, NoAnswer>> {
         let not_lower = self.applied.range((id.client, id.number)..=(id.client, u64::MAX));
-        let ((_, number), (_, answer)) = not_lower.take_while(|(_, (first, _))| *first < at).last()?;
-        Some(if *number == id.number { Ok(answer.clone()) } else { Err(NoAnswer::Outdated) })
+        let ((_, number), (_, answer, of_first)) =
+            not_lower.take_while(|(_, (first, ..))| *first < at).last()?;
+        Some(match (*number == id.number, *of_first == fingerprint) {
+            (true, true) => Ok(answer.clone()),
+            (true, false) => Err(NoAnswer::OtherCommand),
+            (false, _) => Err(NoAnswer::Outdated),
+        })
     }
 
-    pub(super) fn repeated(&self, id: RequestId, at: Position, answer: &Result<Vec<u8>, NoAnswer>) -> Check {
+    pub(super) fn repeated(
+        &self,
+        id: (RequestId, u64),
+        at: Position,
+        answer: &Result<Vec<u8>, NoAnswer>,
+    ) -> Check {
         let due = self.due_to_repeat(id, at);
         if due.as_ref() == Some(answer) {
             return Ok(());

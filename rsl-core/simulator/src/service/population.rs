@@ -12,7 +12,7 @@ use rsl_core_node::replicated::{
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
 
-use super::audit::{Audit, Check};
+use super::audit::{Audit, Check, fingerprint};
 use super::build::needs;
 use super::{Executed, POISON, STRAY, Service, without_version};
 use crate::app::SAVE;
@@ -187,12 +187,12 @@ impl Population {
     /// The request of `write` or `write_once`. If the member keeps a numbered one out of the log, a plain one takes its place.
     pub(crate) fn write(&mut self, at: Submission<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
-        let core = &at.service.core;
-        match core.submit_numbered(id, is_leader, || Kind::Numbered(id).bare(at.time)) {
+        let (core, numbered) = (&at.service.core, (id, fingerprint(at.payload)));
+        match core.submit_numbered(numbered, is_leader, || Kind::Numbered(id).bare(at.time)) {
             Admission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
             Admission::Known(answer) => {
                 self.repeats_kept_out += 1;
-                self.audit.repeated(id, core.state().next_position(), &answer)?;
+                self.audit.repeated(numbered, core.state().next_position(), &answer)?;
             }
             Admission::NotLeader | Admission::Recovering => {}
         }

@@ -82,7 +82,7 @@ impl ExecutionThread {
     fn save_aside(&mut self, save: SnapshotSave) -> io::Result<()> {
         self.join_save();
         let (shared, machine, files) = self.parts();
-        self.saving = Some(std::thread::Builder::new().name("rsl save".to_owned()).spawn(move || {
+        self.saving = Some(crate::runtime::service_threads::service_thread("rsl save").spawn(move || {
             let _span = shared.span.enter();
             let host = MachineHost::new(&shared, &*machine, files.directory().path());
             let finish = || {

@@ -56,6 +56,8 @@ pub(crate) struct Reading {
     pub(crate) silent_for: Duration,
     /// For how long decrees have waited and the application has finished none, if that is a fault.
     pub(crate) execution_stands_for: Duration,
+    /// For how long the present callback has kept all other calls of the C ABI waiting.
+    pub(crate) completing_for: Duration,
     pub(crate) free_space: Option<u64>,
     /// `None` if the loop has ended or did not answer in time.
     pub(crate) of_loop: Option<Box<LoopReading>>,
@@ -161,6 +163,7 @@ impl Reading {
         let totals = shared.counters.totals();
         Reading {
             execution_stands_for: execution_stands_for(shared, &totals),
+            completing_for: shared.completions.as_ref().map_or(Duration::ZERO, |calls| calls.running_for()),
             node,
             life: shared.life(),
             role: if shared.is_running() { shared.progress.role() } else { Role::Inactive },

@@ -76,6 +76,8 @@ pub(crate) struct Shared {
     pub(crate) execution_lag: Mutex<Duration>,
     /// For tests: the addresses of the members that this one does not hear.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<crate::types::MemberId>>>>,
+    /// Times the callbacks that complete the calls of the C ABI.
+    pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
     /// The election delay that the application has set in place of the configured one. All runs have the same.
@@ -202,6 +204,7 @@ impl Shared {
             counters: Counters::default(),
             execution_lag: Mutex::default(),
             cut_off: setup.cut_off.clone(),
+            completions: setup.completions.clone(),
             vote_payload: AtomicU64::new(0),
             changed_delay: Arc::default(),
             held: std::sync::OnceLock::new(),

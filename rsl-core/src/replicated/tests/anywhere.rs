@@ -13,7 +13,7 @@ async fn each_member_answers_its_writes_and_has_them() {
         assert_eq!(old, if round == 1 { String::new() } else { (round - 1).to_string() });
         assert_eq!(member.read_local(|texts| texts.0["a"].clone()), round.to_string());
         assert_eq!(
-            set.member(0).write_once_anywhere(id, &"a=again".to_owned(), PATIENCE).await.unwrap(),
+            set.member(0).write_once_anywhere(id, &format!("a={round}"), PATIENCE).await.unwrap(),
             old
         );
     }
@@ -57,13 +57,36 @@ async fn forwarded_writes_have_a_limit() {
     }
 }
 
+/// [V7-61]
+#[tokio::test(flavor = "multi_thread")]
+async fn another_command_under_a_used_number_is_refused() {
+    let (mut set, id) = (TestSet::start(1, Texts::default).await, RequestId { client: 1, number: 1 });
+    let (first, other) = ("a=1".to_owned(), "a=2".to_owned());
+    set.member(0).write_once_anywhere(id, &first, PATIENCE).await.unwrap();
+    for has_checkpoint in [false, true] {
+        if has_checkpoint {
+            set.member(0).checkpoint().await.unwrap();
+        }
+        set.restart(0).await;
+        let member = set.member(set.leader().await);
+        for refused in
+            [member.write_once_anywhere(id, &other, PATIENCE).await, member.write_once(id, &other).await]
+        {
+            assert!(
+                matches!(&refused, Err(error @ WriteError::OtherCommand) if error.advice() == crate::replicated::Advice::Refused)
+            );
+        }
+        assert_eq!(member.write_once(id, &first).await.unwrap(), "");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_has_each_command_once_until_its_reader_falls_behind() {
     let set = TestSet::start(3, Texts::default).await.with(|settings| settings.stream_memory(8 << 10)).await;
     set.write(&"a=0".to_owned()).await;
     let (before, mut stream) = set.member(1).follow(|texts| texts.0["a"].clone()).await.unwrap();
     let id = RequestId { client: 1, number: 1 };
-    for command in ["a=1", "a=repeat"] {
+    for command in ["a=1", "a=1"] {
         set.member(0).write_once_anywhere(id, &command.to_owned(), PATIENCE).await.unwrap();
     }
     set.write(&"a=2".to_owned()).await;

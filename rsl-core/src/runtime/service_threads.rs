@@ -1,0 +1,68 @@
+//! The threads on which a service's own code runs: their stack, and for how long one has been in that code.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::thread::Builder;
+use std::time::{Duration, Instant};
+
+/// 0 leaves the choice to the standard library.
+static STACK: AtomicUsize = AtomicUsize::new(0);
+
+/// Gives such threads this stack from now on. C++ and .NET expect more than Rust does.
+pub fn set_service_stack(bytes: usize) {
+    STACK.store(bytes, Ordering::Relaxed);
+}
+
+/// A thread that may call the service.
+pub fn service_thread(name: &str) -> Builder {
+    let builder = Builder::new().name(name.to_owned());
+    match STACK.load(Ordering::Relaxed) {
+        0 => builder,
+        bytes => builder.stack_size(bytes),
+    }
+}
+
+/// Shows other threads for how long one thread has been in a call.
+#[derive(Debug)]
+pub struct Stopwatch {
+    created: Instant,
+    /// In milliseconds since then, and `u64::MAX` between calls.
+    since: AtomicU64,
+}
+
+impl Default for Stopwatch {
+    fn default() -> Stopwatch {
+        Stopwatch { created: Instant::now(), since: AtomicU64::new(u64::MAX) }
+    }
+}
+
+impl Stopwatch {
+    /// Makes a call.
+    pub fn time(&self, call: impl FnOnce()) {
+        self.since.store(self.now(), Ordering::Relaxed);
+        call();
+        self.since.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    pub(crate) fn running_for(&self) -> Duration {
+        Duration::from_millis(self.now().saturating_sub(self.since.load(Ordering::Relaxed)))
+    }
+
+    fn now(&self) -> u64 {
+        u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopwatch_runs_only_during_a_call() {
+        let (stopwatch, pause) = (Stopwatch::default(), Duration::from_millis(20));
+        stopwatch.time(|| {
+            std::thread::sleep(pause);
+            assert!(stopwatch.running_for() >= pause / 2);
+        });
+        assert_eq!(stopwatch.running_for(), Duration::ZERO);
+    }
+}
