@@ -86,7 +86,7 @@ inline void exceptions() {
         CHECK(!FAILS(Unknown, "", bank.write({kind, 0})).is_not_executed());
         const std::string why = FAILS(Failed, words, bank.ended()).what();
         std::ostringstream position;
-        position << "position " << rsl::Position{Bank::begun, 0};
+        position << "position " << Bank::begun << '.';
         check(why.find(position.str()) != why.npos, why.c_str(), __FILE__, __LINE__);
         CHECK(bank.progress()->has_ended && bank.health()->needs_restart);
         CHECK(FAILS(Stopped, "", bank.write(add(1))).is_not_executed());

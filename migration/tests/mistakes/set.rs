@@ -85,7 +85,9 @@ impl Set {
         member
             .env("MEMBER", id.to_string())
             .env("MEMBERS", self.ids().map(|id| self.address(id)).collect::<Vec<_>>().join(","));
-        member.env("VERSION", version.to_string()).env("LUCK", if id == 3 { "bad" } else { "good" });
+        member
+            .env("VERSION", version.to_string())
+            .env("LUCK", if id == 3 && version < 3 { "bad" } else { "good" });
         member.env("DATA", self.data).env("RSL_ADMIN", "socket").env("RUST_BACKTRACE", "0");
         member.env("LD_PRELOAD", self.path("clock.so")).env("AHEAD", format!("ahead-{id}"));
         self.running[id - 1] = Some(member.spawn().unwrap());

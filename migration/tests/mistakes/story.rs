@@ -80,7 +80,7 @@ fn version_2_comes_too_early(set: &mut Set) {
 fn a_member_draws_another_value(set: &mut Set) {
     says(set.rsl("check data/1"), true, "the same state after decree");
     assert_eq!(set.write(1, r#"{"Draw":"c"}"#), "good");
-    until(|| set.output(3).contains("this replica has another state than a majority"));
+    until(|| set.output(3).contains("this replica has another state "));
     set.write(1, r#"{"Put":["b","2"]}"#);
     let named = format!(
         "member 3 has given other answers than a majority, first at position {} ",
@@ -174,6 +174,9 @@ fn a_key_is_deleted(set: &mut Set) {
     // The log has the draw again, and the command that was skipped.
     set.data = "restored";
     set.ids().for_each(|id| set.restart(id, 2));
+    // It also has the agreed digests, so member 3 needs a build that draws like the others.
+    until(|| set.metric(3, "rsl_states_differ") == Some(1.0));
+    set.restart(3, 3);
     assert_eq!(set.ask(1, "read").as_deref(), Ok(r#"{"a":"1","b":"2","c":"good","d":"4"}"#));
 }
 

@@ -74,7 +74,7 @@ impl fmt::Display for Finding {
                 return write!(
                     f,
                     "this replica has another state after decree {decree} than builds of version {version} have agreed on: it neither \
-                     serves nor votes, and keeps its files. Start it with the earlier build. If the digest was meant to change, give \
+                     serves nor votes, and keeps its files. If its build is new, start the earlier one. If the digest was meant to change, give \
                      the service a higher version, and set digest_since_version to {} (see docs/RECOVERY.md#a-build-reads-the-history-differently)",
                     version.saturating_add(1)
                 );
