@@ -777,7 +777,6 @@ struct Due : Waiter {
                 report(due->log);
             }
             const Owned<Due> done{std::exchange(due, due->next)};
-            // What the callback has captured may make calls when it is destroyed.
             if (!due) last = nullptr;
         }
     }
@@ -972,7 +971,11 @@ public:
                 const detail::Owned<Continuation> self{this};
                 call_back();
             }
-            void call_back() override { function(call.take()); }
+            // The destructors of what it has captured count as a part of the callback.
+            void call_back() override {
+                Callback own(std::move(function));
+                own(call.take());
+            }
             Callback function;
             Call call;
         };
