@@ -57,7 +57,7 @@ pub(super) struct Leadership {
     promotion: Option<Promotion>,
     /// When this replica has last failed as primary.
     failed_at: Option<Instant>,
-    /// It has refused a candidate that is behind it, since it last stood itself.
+    /// Since its own last election, this replica has refused a candidate whose log is older than its own.
     has_refused: bool,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
@@ -132,7 +132,7 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// A candidate that is behind may need this member, and with legacy's timers it does not give up for long.
+    /// A candidate with an older log may need this member, and with legacy's timers it keeps asking for a long time.
     pub(super) const fn on_refused_candidate(&mut self) {
         self.has_refused = true;
     }

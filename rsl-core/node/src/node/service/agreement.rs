@@ -1,4 +1,4 @@
-//! Which digest goes into the log, and what a member may do before it has reproduced one [V7-58].
+//! Which digest goes into the log, and whether this member has reproduced one [V7-58].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
