@@ -25,6 +25,8 @@ pub(super) struct Examination {
     chosen: Decree,
     /// The last write that it was given.
     token: u64,
+    /// The fewest open requests that the member has had during the task.
+    backlog: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +49,8 @@ impl World<'_> {
 
     fn set_task(&mut self, node: usize, task: Task) {
         let (since, chosen) = (self.now, self.checker.history.last_chosen());
-        self.phase = Phase::Examination(Examination { node, task, since, given_at: None, chosen, token: 0 });
+        let (given_at, token, backlog) = (None, 0, usize::MAX);
+        self.phase = Phase::Examination(Examination { node, task, since, given_at, chosen, token, backlog });
     }
 
     /// Whether the task applies to this node under the present primary. `None` while there is none.
@@ -123,6 +126,12 @@ impl World<'_> {
                 Task::Forward => self.set_task(0, Task::TakeOver),
                 Task::TakeOver => self.phase = Phase::Done,
             }
+            return Ok(());
+        }
+        // The clients may have submitted far more than the set can commit in any given time. So that backlog only has to shrink.
+        let backlog = self.checker.open_requests(node).count();
+        if task == Task::EndRequests && backlog < examination.backlog {
+            self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
         }
         // With enough time, some race lets almost any member in.

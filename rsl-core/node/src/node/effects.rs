@@ -63,6 +63,7 @@ impl<C: Consensus> ReplicaNode<C> {
 
     fn order_effect(&mut self, now: Instant, effect: Effect, rest: &mut Rest, actions: &mut Vec<Action>) {
         match effect {
+            Effect::Send { message, .. } if self.refusals.withholds(now, &message) => {}
             Effect::Send { to, message, after } => {
                 self.links.sent(now, to, &message);
                 if let Some((to, message)) = self.appends.outbox.submit(to, message, after) {

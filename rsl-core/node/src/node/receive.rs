@@ -4,6 +4,7 @@
 //! directory. A sender that differs is not counted, whatever it thinks of itself, and is told why.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::identity::view;
 use super::summaries::MAX_CHECKSUMS;
@@ -15,12 +16,24 @@ use crate::wire::{
     Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement, StatusResponse,
 };
 
+/// A member repeats its refusal each second for as long as it holds.
+const REFUSAL_LASTS: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     /// The connections on which a refusal has left in this second.
     pub(super) told: BTreeSet<ConnectionId>,
     /// The members whose answers were dropped. The engine asks them again when they have passed.
     unheard: BTreeSet<MemberId>,
+    /// When a member has last said that it knows this member id at another address.
+    elsewhere_at: Option<Instant>,
+}
+
+impl Refusals {
+    /// A duplicate invites nobody: an empty member would take its list, and so its address for that of the member [V7-27].
+    pub(super) fn withholds(&self, now: Instant, message: &Message) -> bool {
+        self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LASTS && message.kind() == Kind::Join)
+    }
 }
 
 /// A message, and what is known of its sender.
@@ -189,7 +202,9 @@ impl<C: Consensus> ReplicaNode<C> {
     fn check_past(&mut self, arrival: &Arrival<'_>, held: Option<Decree>) -> Result<(), Refusal> {
         // A replica that has stopped for a difference judges nobody.
         let Some(identity) = self.identity.as_mut().filter(|_| !self.state.differs()) else { return Ok(()) };
-        let (held, generations) = (held.filter(|_| arrival.is_there), &mut identity.generations);
+        // Until a connection has stated its process, its messages count as those of the member's last one, which may have ended.
+        let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
+        let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.standing.is_some()) else {
             held.into_iter().for_each(|_| generations.forget(arrival.member));
             return Ok(());
@@ -316,6 +331,9 @@ impl<C: Consensus> ReplicaNode<C> {
         let theirs = reminder.statement.map_or(0, |stated| stated.configuration);
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
+        }
+        if reminder.refusal == Some(Refusal::Elsewhere) {
+            self.refusals.elsewhere_at = Some(now);
         }
         // What a member remembers from another history says nothing about this one, unless this one has missed a change.
         let is_apart = self.summaries.differences.of(member).is_some() && theirs <= self.core.reached().1;

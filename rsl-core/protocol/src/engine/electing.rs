@@ -81,6 +81,9 @@ impl Engine {
         if self.must_relearn() || self.cx.role != Role::Initializing || self.learner.is_busy() {
             return;
         }
+        if self.admission.has_founded() {
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::Founded);
+        }
         let is_open = |(_, prepare): &(Origin, Prepare)| prepare.header.ballot >= self.cx.promised;
         match kept.filter(is_open) {
             Some((from, prepare)) => {

@@ -223,9 +223,13 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
+        // Long messages that move put off a stall, so new ones must not follow for ever while nothing is chosen.
+        let progress_at = self.chosen_at.max(self.waits_since());
+        let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
         // The first vote of a term is alone: the application hears that this replica is primary when it is chosen.
         self.chosen_at.is_some()
             && !self.is_stalled
+            && !is_stuck
             && cx.accepted.is_linked()
             && !ends
             && self.queue.may_follow()

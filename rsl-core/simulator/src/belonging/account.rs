@@ -10,6 +10,7 @@ use super::histories::State;
 use super::hosts::Host;
 use super::scenario::Scenario;
 use crate::plan::member_set;
+use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, SetId};
 
 /// After so much contact a member knows how far the log of another one reaches, and after so much more it has that on disk.
@@ -236,7 +237,9 @@ impl Driver<'_> {
         }
         for host in self.first_set().filter(|host| running[*host]) {
             self.account.was_blind |= self.could_go_unnoticed(host);
-            if self.account.was_blind && self.hosts[host].admits_requests() && !self.is_current(host) {
+            let has_won =
+                self.hosts[host].member().is_some_and(|member| member.node.core().role() == Role::Primary);
+            if self.account.was_blind && has_won && !self.is_current(host) {
                 self.account.misled.insert(host);
             }
             self.review_loss(host);

@@ -131,6 +131,9 @@ async fn a_late_change_undoes_no_other() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     late.await.unwrap();
-    assert_eq!(set[0].members(), all);
+    // Either change may take effect first.
+    let mut now = set[0].members();
+    now.sort_by_key(|member| member.node.id);
+    assert_eq!(now, all);
     set.iter().for_each(|member| member.replica().unload());
 }

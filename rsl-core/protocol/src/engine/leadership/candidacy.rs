@@ -166,8 +166,8 @@ impl Leadership {
             let unheard = candidate.sent_at + cx.settings.receive_timeout;
             let has_promised = |member: &MemberId| candidate.promises.contains(member);
             let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
-            if cx.settings.fast_failover && self.pause < RESEND_INTERVAL && is_cheap {
-                // A member ignores it during its own status round.
+            if cx.settings.fast_failover && is_cheap {
+                // A member ignores it during its own status round, and a new connection may have missed it.
                 out.resend_to_idle(cx, &message, has_promised);
             } else {
                 out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);

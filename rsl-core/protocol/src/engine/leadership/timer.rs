@@ -7,6 +7,9 @@ use crate::engine::context::Context;
 use crate::engine::subscription::Subscription;
 use crate::types::{Instant, MemberId};
 
+/// How long a founder leaves the first election to each founder before it.
+const FOUNDERS_TURN: Duration = Duration::from_millis(300);
+
 /// When a secondary without a newer vote starts a status round, after which it may start an election. `None`: never.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTimer(Option<Instant>);
@@ -35,6 +38,9 @@ pub(in crate::engine) enum Reason {
     Following,
     /// A status round has ended, and the youngest vote in its answers has this age [PROTO-117].
     StatusRound { age: Duration },
+    /// This replica has founded the set. All founders get there together, and the Prepare of a slower one would depose the
+    /// winner. So they take turns, beginning with the highest id, whose first ballot no other one exceeds [V7-57].
+    Founded,
     /// No other member votes, so there is nobody to wait for.
     SoleVoter,
     /// An election is due, but something prevents it at least until then [PROTO-62].
@@ -69,6 +75,11 @@ impl Leadership {
             Reason::Following => current.or_else(|| Some(now + subscription.silence(cx))),
             Reason::StatusRound { age } => {
                 current.or_else(|| Some(now - age.min(now.since(Instant(0))) + subscription.silence(cx)))
+            }
+            Reason::Founded => {
+                let turns = cx.voters().filter(|member| *member > cx.settings.member);
+                let wait: Duration = turns.map(|_| FOUNDERS_TURN.min(cx.election_delay / 2)).sum();
+                current.or(Some(now + wait))
             }
             Reason::SoleVoter => Some(now),
             Reason::Prevented { until } => Some(until),

@@ -10,6 +10,9 @@ use crate::format::Record;
 use crate::types::{Ballot, Decree, RareBranch};
 use crate::wire::{Header, Vote, VoteContent};
 
+const FORGOTTEN_ELECTION: &str = "this log holds an election that the set has never known, because an old directory took part in \
+    it. This member has to start with an empty directory (see docs/RECOVERY.md#an-old-directory)";
+
 /// The result of handling one learned record.
 pub(in crate::engine) enum Learned {
     Continue,
@@ -97,7 +100,11 @@ impl Learner {
                     && (position.decree == current.decree || position.decree.follows(current.decree))
             }
         };
-        if !follows {
+        // The source has committed the decree after the own newest vote, under a lower ballot than that vote has.
+        let has_passed_by = position.ballot < current.ballot && position.decree > current.decree.next();
+        if has_passed_by && learning.last.is_some_and(|last| position.is_next(&last)) {
+            return Err(Learned::Failed(FORGOTTEN_ELECTION));
+        } else if !follows {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
         if position.ballot == Ballot::EMPTY {

@@ -11,6 +11,8 @@ const MAX_SILENT: usize = 64;
 pub(super) struct SilentSources {
     /// Those whose last transfer has ended so, the latest last, and until when each is avoided.
     members: Vec<(MemberId, Instant)>,
+    /// When the last one was added.
+    added_at: Option<Instant>,
     /// The last one, if it was only given up for an election, before its timeout.
     given_up: Option<MemberId>,
     /// The last one that was given up so, even if it has been asked since.
@@ -35,6 +37,7 @@ impl SilentSources {
         // Otherwise two silent sources would take turns.
         self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
         self.members.push((member, until));
+        self.added_at = Some(cx.now);
         self.members.drain(..self.members.len().saturating_sub(MAX_SILENT));
     }
 
@@ -47,9 +50,12 @@ impl SilentSources {
         }
     }
 
-    /// Whether the invitations of that member are ignored. It may be the only inviter, so only a whole timeout counts.
+    /// Whether the invitations of that member are ignored. It may be the only inviter, so only a whole timeout counts, and only
+    /// until the others have had time to invite.
     pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
-        self.avoids(cx, member) && self.given_up != Some(member)
+        let for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
+        let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < for_others);
+        is_recent && self.avoids(cx, member) && self.given_up != Some(member)
     }
 
     pub(super) fn has(&self, member: MemberId) -> bool {

@@ -38,6 +38,17 @@ fn a_fresh_set_elects_and_replicates() {
     }
 }
 
+/// Founders take turns, so that no late Prepare deposes the first primary [V7-57].
+#[test]
+fn founders_leave_the_first_election_to_higher_ids() {
+    let mut cluster = Cluster::new(3, |_, _| {});
+    cluster.replicas.get_mut(&3).unwrap().may_lead = false;
+    cluster.run_until(LONG, |cluster| cluster.replicas[&1].engine.role() == Role::Secondary);
+    cluster.run_until(LONG, |cluster| cluster.primary().is_some());
+    assert_eq!(cluster.primary(), Some(2));
+    assert_eq!(cluster.replicas[&1].engine.status().promised.id, 1, "there was one election");
+}
+
 /// A disconnected primary is replaced. When it is back, it aborts its requests and follows the new primary
 /// [SCN-25] [SCN-28] [PROTO-125] [PROTO-131].
 #[test]

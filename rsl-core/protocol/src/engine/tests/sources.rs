@@ -98,9 +98,11 @@ fn an_inviter_that_went_silent_hides_no_other() {
     let (id, source, _) = invite(&mut replica, 3).unwrap();
     assert_eq!(source, 3);
     replica.give(vec![Event::SourceSilent(id), ended(id)]);
-    let Parameters { receive_timeout, election_delay, .. } = settings(1);
-    replica.wait(receive_timeout + 2 * election_delay - Duration::from_secs(1));
-    assert_eq!(invite(&mut replica, 2), None, "two silent sources take no turns");
+    let Parameters { election_delay, .. } = settings(1);
+    replica.wait(3 * election_delay / 2);
+    assert_eq!(invite(&mut replica, 2), None, "two silent sources take no turns while another one may invite");
+    replica.wait(3 * election_delay / 4);
+    assert!(invite(&mut replica, 2).is_some(), "it may be the only inviter");
 }
 
 /// [XFER-53]
