@@ -8,6 +8,7 @@ use super::checker::Violation;
 use super::disk::Crash;
 use super::process::Process;
 use super::service::Flaw;
+use super::soundness::voters_of;
 use super::world::{Check, World};
 
 impl World<'_> {
@@ -63,7 +64,13 @@ impl World<'_> {
             .any(|(agreed, entry)| *agreed > wrong_until && *entry <= end);
         let is_spoiled = process.machine.service().is_some_and(|service| service.is_spoiled());
         let may_spoil = is_spoiled || (flaw == Flaw::Replays && process.state.progress.executed() < past);
-        self.course.is_unwitnessed |= may_spoil && !is_covered && self.has_majority(|other| other == node);
+        let is_only_voter = self
+            .checker
+            .history
+            .configurations()
+            .next_back()
+            .is_some_and(|(.., members)| voters_of(members) == [node]);
+        self.course.is_unwitnessed |= may_spoil && !is_covered && is_only_voter;
     }
 
     fn restart_for_release(&mut self, node: usize) {

@@ -183,10 +183,12 @@ impl NoteFile {
                 )
             }
         };
-        file.write_at(0, text.as_bytes())?;
+        // The old reason goes first. After a crash in between, it would otherwise blame a command that has not failed.
         if file.size()? > text.len() as u64 {
             file.set_len(text.len() as u64)?;
+            file.sync()?;
         }
+        file.write_at(0, text.as_bytes())?;
         if is_durable { file.sync().and_then(|()| disk.sync_dir(directory)) } else { Ok(()) }
     }
 }
