@@ -27,6 +27,7 @@
 #include <initializer_list>
 #include <istream>
 #include <limits>
+#include <list>
 #include <locale>
 #include <memory>
 #include <mutex>
@@ -90,6 +91,39 @@ template <class Command> struct Portion {
     Position next;  // The stream continues here.
 };
 
+// A command that was applied, with its answer. That is empty without a command, or if it has no encoded form.
+template <class Command, class Answer> struct Answered : Applied<Command> {
+    std::optional<std::conditional_t<std::is_void_v<Answer>, std::monostate, Answer>> answer;
+};
+
+// One step of a subscription: what was read from the state, which replaces all earlier steps, or else the next changes.
+template <class T, class Command, class Answer> struct Update {
+    std::optional<T> state;
+    std::vector<Answered<Command, Answer>> changes;
+    Position next;  // The subscription continues here.
+};
+
+// What all members know about a command while they apply it.
+struct Applying {
+    Position position;
+    Time time;                  // That of its batch. It advances with each command only for a state that has advance, or is on disk.
+    std::uint32_t version = 0;  // The version of the set.
+
+    // That of the command which this thread applies. It is empty outside of apply.
+    static std::optional<Applying> current() noexcept {
+        rsl_applying now{};
+        now.struct_size = sizeof now;
+        if (rsl_get_applying(&now) != RSL_OK) return std::nullopt;
+        return Applying{{now.position.decree, now.position.index}, Time(Time::duration(static_cast<Time::rep>(now.time_us))), now.version};
+    }
+};
+
+// The member that leads the set. Both texts are empty during an election.
+struct Leader {
+    std::string id;
+    std::string client_address;
+};
+
 // What was read from a state, and the position from which the stream continues that state.
 template <class T> struct Followed {
     T value;
@@ -122,7 +156,7 @@ struct Health {
 
 // ---- Errors
 
-// Why a call has failed. Up to OtherCommand these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
+// Why a call has failed. Up to KeysFull these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
 enum class Code {
     NotLeader = RSL_OUTCOME_NOT_LEADER,
     NotTaken = RSL_OUTCOME_NOT_TAKEN,
@@ -138,6 +172,8 @@ enum class Code {
     FellBehind = RSL_OUTCOME_FELL_BEHIND,
     Failed = RSL_OUTCOME_FAILED,
     OtherCommand = RSL_OUTCOME_OTHER_COMMAND,
+    KeysFull = RSL_OUTCOME_KEYS_FULL,
+    Cancelled = 100,              // The wait has ended by a Cancellation. The call itself continues.
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
     Reentrant = RSL_E_REENTRANT,  // A callback has made a call that could wait for that callback.
     Exception = RSL_E_CALLBACK,   // The function of a read has thrown, or a command of the stream cannot be decoded.
@@ -146,7 +182,7 @@ enum class Code {
 // What a caller should do after a failure.
 enum class Advice {
     Retry,    // Nothing was executed, and a repeat may succeed: after a pause, or at the leader.
-    Unknown,  // The command may have been executed, so only write_once can be repeated without harm.
+    Unknown,  // The command may have been executed, so only write_once and write_with_key can be repeated without harm.
     Refused,  // Nothing was executed, and a repeat at this member would fail in the same way.
 };
 
@@ -165,8 +201,8 @@ public:
     bool is_not_executed() const noexcept { return is_not_executed_; }
     // Whether a repeat is harmless, and whether it is worth it.
     Advice advice() const noexcept {
-        const bool passes =
-            code_ == Code::NotLeader || code_ == Code::NotTaken || code_ == Code::Busy || code_ == Code::TooEarly || code_ == Code::TimedOut;
+        const bool passes = code_ == Code::NotLeader || code_ == Code::NotTaken || code_ == Code::Busy || code_ == Code::TooEarly ||
+                            code_ == Code::TimedOut || code_ == Code::KeysFull;
         return !is_not_executed_ ? Advice::Unknown : passes ? Advice::Retry : Advice::Refused;
     }
     // After a failed write: the member that leads, or an empty text.
@@ -862,15 +898,45 @@ template <class T, Result<T> (*convert)(const rsl_outcome&)> class Converted fin
 inline Result<void> nothing(const rsl_outcome&) { return std::monostate(); }
 inline Result<std::filesystem::path> file_of(const rsl_outcome& outcome) { return path_of(outcome.text); }
 
-template <class Answer> Result<Answer> answer_of([[maybe_unused]] const rsl_outcome& outcome) {
+inline Result<Leader> leader_of(const rsl_outcome& outcome) { return Leader{outcome.leader, outcome.leader_address}; }
+inline Progress progress_of(const rsl_replica_progress& now) { return {now.is_leader != 0, now.has_ended != 0, now.version, now.applied, now.run}; }
+inline Result<Progress> new_progress(const rsl_outcome& outcome) { return progress_of(*outcome.progress); }
+
+// Stands for an answer that cannot be encoded. The command has been applied by then, and a failure would end every member. The bytes are
+// arbitrary, and the same as in C#, because the members compare their answers.
+inline constexpr std::string_view no_answer{"\xFF\x9C\x52\x53\x4C\xE1\x07\xB4\x6D\xD8\x31\xFA\x85\x2E\xC3\x70", 16};
+
+template <class Answer> Result<Answer> decode_answer([[maybe_unused]] std::string_view bytes) {
     if constexpr (std::is_void_v<Answer>) {
         return std::monostate();
     } else {
+        if (!is_bytes<Answer> && bytes == no_answer) return Error(Code::AnswerLost, "the command was applied, and its answer cannot be encoded", false);
         try {
-            return Codec<Answer>::decode(view_of(outcome.answer, outcome.answer_len));
+            return Codec<Answer>::decode(bytes);
         } catch (...) {
             return Error(Code::AnswerLost, std::string("the command was applied, and its answer cannot be read: ") + thrown_text(), false);
         }
+    }
+}
+
+template <class Answer> Result<Answer> answer_of(const rsl_outcome& outcome) {
+    return decode_answer<Answer>(view_of(outcome.answer, outcome.answer_len));
+}
+
+template <class Answer> using Answers = std::conditional_t<std::is_void_v<Answer>, void, std::vector<Answer>>;
+
+template <class Answer> Result<Answers<Answer>> answers_of([[maybe_unused]] const rsl_outcome& outcome) {
+    if constexpr (std::is_void_v<Answer>) {
+        return std::monostate();
+    } else {
+        std::vector<Answer> all;
+        all.reserve(outcome.answer_count);
+        for (std::size_t at = 0; at < outcome.answer_count; ++at) {
+            Result<Answer> one = decode_answer<Answer>(view_of(outcome.answers[at].bytes, outcome.answers[at].len));
+            if (!one) return one.error();
+            all.push_back(std::move(one).value());
+        }
+        return Result<std::vector<Answer>>(std::move(all));
     }
 }
 
@@ -898,7 +964,18 @@ template <class State, class Read> Result<ReadResult<State, Read>> read_state(Re
     }
 }
 
-// A read. T is what the function returns, or that with a position.
+template <class T, class Command, class Answer> void add_changes(Update<T, Command, Answer>& update, const rsl_outcome& outcome) {
+    Portion<Command> portion = portion_of<Command>(outcome).value();
+    update.next = portion.next;
+    for (std::size_t at = 0; at < outcome.command_count; ++at) {
+        update.changes.push_back({std::move(portion.commands[at]), std::nullopt});
+        if (!outcome.answers[at].bytes) continue;
+        Result<Answer> answer = decode_answer<Answer>(view_of(outcome.answers[at].bytes, outcome.answers[at].len));
+        if (answer) update.changes.back().answer.emplace(std::move(*answer));
+    }
+}
+
+// A read. T is what the function returns, that with a position, or an Update.
 template <class State, class Read, class T = ReadResult<State, Read>> class Reading final : public Pending<T> {
     using Value = ReadResult<State, Read>;
 
@@ -921,8 +998,13 @@ private:
         if (thrown_) std::rethrow_exception(thrown_);
         if constexpr (std::is_same_v<T, Value>) {
             this->result.emplace(std::move(value_).value());
-        } else {
+        } else if constexpr (std::is_same_v<T, Followed<Value>>) {
             this->result.emplace(T{std::move(value_).value().value(), position_of(outcome.position)});
+        } else {
+            T update;
+            if (value_) update.state.emplace(std::move(value_).value().value());
+            add_changes(update, outcome);
+            this->result.emplace(std::move(update));
         }
     }
 
@@ -931,14 +1013,68 @@ private:
     std::exception_ptr thrown_;
 };
 
+// A call that gets its result from another one.
+template <class T> class Relayed final : public Pending<T> {
+    void succeed(const rsl_outcome&) override {}
+};
+
+template <class Executor, class Function> using Posts = decltype(post(lvalue<Executor>(), std::declval<Function>()));
+
+// Has an executor run a function. The arguments lead to asio's post.
+template <class Executor, class Function> void run_on(Executor& executor, Function function) {
+    if constexpr (std::is_invocable_v<Executor&, Function>) {
+        executor(std::move(function));
+    } else if constexpr (compiles<void, Posts, Executor, Function>) {
+        post(executor, std::move(function));
+    } else {
+        executor.execute(std::move(function));
+    }
+}
+
 template <class T> class Awaiter;
 
 }  // namespace detail
 
+// Ends the waits for calls; see Call::with. Its copies are the same cancellation, and any thread may use them.
+class Cancellation {
+public:
+    // Completes each of those calls that is still open, and each later one, with Cancelled. Their callbacks run on this thread.
+    void cancel() const {
+        std::list<std::function<void()>> waits;
+        {
+            const std::lock_guard<std::mutex> lock(shared_->mutex);
+            shared_->is_cancelled = true;
+            waits.swap(shared_->waits);
+        }
+        const detail::Inside inside;
+        for (const auto& end : waits) end();
+    }
+
+private:
+    template <class> friend class Call;
+
+    // Returns a function that takes the wait back, or an empty one after the cancellation.
+    std::function<void()> add(std::function<void()> end) const {
+        const std::lock_guard<std::mutex> lock(shared_->mutex);
+        if (shared_->is_cancelled) return nullptr;
+        return [shared = shared_, place = shared_->waits.insert(shared_->waits.end(), std::move(end))] {
+            const std::lock_guard<std::mutex> again(shared->mutex);
+            if (!shared->is_cancelled) shared->waits.erase(place);
+        };
+    }
+
+    struct Shared {
+        std::mutex mutex;
+        bool is_cancelled = false;
+        std::list<std::function<void()>> waits;
+    };
+    std::shared_ptr<Shared> shared_ = std::make_shared<Shared>();
+};
+
 // A call that has begun. Take its result once: with get, result, future, then or co_await. Dropping it does not take the call back.
 //
 // A callback and a coroutine continue on the replica's one thread for completions, or at once if the call is complete. They must
-// not block, because every other call of the replica waits for them.
+// not block, because every other call of the replica waits for them. With an executor they continue there instead.
 template <class T> class [[nodiscard]] Call {
 public:
     Call(Call&& other) noexcept : pending_(std::exchange(other.pending_, nullptr)) {}
@@ -984,6 +1120,41 @@ public:
         if (pending && pending->wake_later(continuation)) return;
         if (pending) continuation->log = pending->log;
         continuation->run();
+    }
+
+    // Posts the callback to an executor: one of asio, an object with execute, or a function that takes a function. It must accept
+    // work for as long as the call is open.
+    template <class Executor, class Callback> void then(Executor executor, Callback callback) {
+        static_assert(std::is_invocable_v<Callback&, Result<T>>, "rsl: the callback of then takes an rsl::Result of the call's value");
+        then([on = std::move(executor), function = std::move(callback)](Result<T> outcome) mutable {
+            // Some executors copy their functions.
+            auto both = std::make_shared<std::pair<Callback, Result<T>>>(std::move(function), std::move(outcome));
+            detail::run_on(on, [both] { both->first(std::move(both->second)); });
+        });
+    }
+
+    // The same call, whose wait ends at a cancellation. That does not take it back: a write may be applied, and the function of a read
+    // may still run.
+    Call with(const Cancellation& cancellation) {
+        if (is_done()) return std::move(*this);
+        Call relayed(new detail::Relayed<T>);
+        relayed.pending_->log = pending_->log;
+        auto finish = [open = std::make_shared<std::atomic<detail::Pending<T>*>>(relayed.pending_)](Result<T> outcome) {
+            if (detail::Pending<T>* first = open->exchange(nullptr)) {
+                first->result.emplace(std::move(outcome));
+                first->complete();
+            }
+        };
+        const auto end = [finish] { finish(Error(Code::Cancelled, "the wait for the call was cancelled", false)); };
+        if (auto take_back = cancellation.add(end)) {
+            then([finish, forget = std::move(take_back)](Result<T> outcome) {
+                forget();
+                finish(std::move(outcome));
+            });
+        } else {
+            end();
+        }
+        return relayed;
     }
 
     // A future with the value, or with the exception that get would throw.
@@ -1060,6 +1231,22 @@ template <class T> struct ValueAwaiter final : Awaiter<T> {
     T await_resume() { return Awaiter<T>::await_resume().value(); }
 };
 
+template <class T, class Executor> struct PostedAwaiter {
+    bool await_ready() const noexcept { return false; }
+    // The coroutine may run on another thread and destroy this object before then has returned.
+    void await_suspend(std::coroutine_handle<> coroutine) {
+        Call<T>(std::move(call)).then(std::move(executor), [this, coroutine](Result<T> outcome) {
+            result.emplace(std::move(outcome));
+            std::coroutine_handle<>(coroutine).resume();
+        });
+    }
+    Result<T> await_resume() { return std::move(*result); }
+
+    Call<T> call;
+    Executor executor;
+    std::optional<Result<T>> result;
+};
+
 }  // namespace detail
 
 // co_await gives the value of a call or throws, as get does.
@@ -1069,6 +1256,10 @@ template <class T> auto operator co_await(Call<T>& call) noexcept { return detai
 // co_await as_result(call) gives a Result instead.
 template <class T> auto as_result(Call<T>&& call) noexcept { return detail::Awaiter<T>(std::move(call)); }
 template <class T> auto as_result(Call<T>& call) noexcept { return detail::Awaiter<T>(std::move(call)); }
+// co_await as_result(executor, call) continues on that executor.
+template <class Executor, class T> auto as_result(Executor executor, Call<T> call) {
+    return detail::PostedAwaiter<T, Executor>{std::move(call), std::move(executor), std::nullopt};
+}
 
 #endif
 
@@ -1300,8 +1491,18 @@ template <class S, class Make> struct Application {
             if constexpr (std::is_void_v<Answer>) {
                 run(own(state), *command);
             } else {
+                const Answer value = run(own(state), *command);
                 std::string space;
-                put(answer, encoded(run(own(state), *command), space));
+                std::string_view bytes = no_answer;
+                try {
+                    bytes = encoded(value, space);
+                } catch (const std::bad_alloc&) {
+                    // The other members may have the memory, and would give another answer.
+                    throw;
+                } catch (...) {
+                    // The caller gets AnswerLost.
+                }
+                put(answer, bytes);
             }
         });
     }
@@ -1474,6 +1675,27 @@ public:
     Call<Answer> write_once(RequestId id, const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_ONCE, id, timeout);
     }
+    // Like write_once, with an idempotency key of 1 to 1,024 bytes. For the retention after the command was applied, a repeat at any
+    // member gets the first answer, and another command gets OtherCommand. KeysFull says that the setting key_memory is used up.
+    Call<Answer> write_with_key(std::string_view key, std::chrono::milliseconds retention, const Command& command,
+                                Timeout timeout = std::chrono::seconds(30)) const {
+        return submit(command, RSL_WRITE_KEY, {}, timeout, key, retention);
+    }
+    // Like write_at_leader for each command, in this order and at less cost. It completes with their answers. They are no transaction:
+    // after Unknown any number of the first ones may be applied.
+    Call<detail::Answers<Answer>> write_many(const std::vector<Command>& commands) const {
+        return begin<detail::Answers<Answer>, detail::answers_of<Answer>>([&](auto done, void* ctx) {
+            std::vector<std::string> spaces(commands.size());
+            std::vector<rsl_slice> all;
+            std::uint32_t version = 0;
+            for (const Command& command : commands) {
+                const rsl_write one = detail::write_of<State>(command, spaces[all.size()]);
+                all.push_back({one.bytes, one.len});
+                version = std::max(version, one.required_version);
+            }
+            return rsl_replica_write_many(handle(), all.data(), all.size(), version, done, ctx);
+        });
+    }
     // Like write, but another member than the leader gives NotLeader, and there is no time limit.
     Call<Answer> write_at_leader(const Command& command) const { return submit(command, RSL_WRITE_AT_LEADER, {}, {}); }
     // Like write_at_leader. A later call with the same id gets the first answer.
@@ -1509,6 +1731,31 @@ public:
             [&](auto done, void* ctx) { return rsl_replica_next(handle(), &at, detail::limit_of(timeout), done, ctx); });
     }
 
+    // Like stream, with the answers. Without a position, or if this member no longer has that command, it reads the state with the
+    // function instead, and waits through elections. Give the field next of each update to the next call, at any member.
+    template <class Read>
+    Call<Update<detail::ReadResult<State, Read>, Command, Answer>> subscribe(std::optional<Position> from, Read function,
+                                                                             Timeout timeout = std::chrono::seconds(30)) const {
+        static_assert(!std::is_void_v<detail::ReadResult<State, Read>>, "rsl: the function of subscribe has to return a value");
+        using T = Update<detail::ReadResult<State, Read>, Command, Answer>;
+        using Reading = detail::Reading<State, Read, T>;
+        const rsl_position at{from ? from->decree : 0, from ? from->index : 0};
+        return send<T>(new Reading(std::move(function)), [&](auto done, void* ctx) {
+            return rsl_replica_subscribe(handle(), from ? &at : nullptr, detail::limit_of(timeout), Reading::on_read, done, ctx);
+        });
+    }
+    // Completes when this member knows of another leader than the one with this id. An empty id means that there is an election.
+    Call<Leader> leader_changed(const std::string& known) const {
+        return begin<Leader, detail::leader_of>(
+            [&](auto done, void* ctx) { return rsl_replica_leader_changed(handle(), detail::c_text(known), done, ctx); });
+    }
+    // Completes with the progress of this member, as soon as that differs from the known one or the member has ended.
+    Call<Progress> progress_changed(const Progress& known) const {
+        const rsl_replica_progress old{sizeof(rsl_replica_progress), known.version, known.is_leader, known.has_ended, known.applied, known.run};
+        return begin<Progress, detail::new_progress>(
+            [&](auto done, void* ctx) { return rsl_replica_progress_changed(handle(), &old, done, ctx); });
+    }
+
     // Completes when the set works and this member is up to date.
     Call<void> ready() const {
         return begin([&](auto done, void* ctx) { return rsl_replica_ready(handle(), done, ctx); });
@@ -1524,7 +1771,7 @@ public:
             rsl_replica_progress now{};
             now.struct_size = sizeof now;
             detail::check(rsl_replica_get_progress(handle(), &now));
-            return Progress{now.is_leader != 0, now.has_ended != 0, now.version, now.applied, now.run};
+            return detail::progress_of(now);
         });
     }
     // The present members.
@@ -1620,13 +1867,16 @@ private:
         return send<T>(new Reading(std::move(function)),
                        [&](auto done, void* ctx) { return rsl_replica_read(handle(), Reading::on_read, done, ctx); });
     }
-    Call<Answer> submit(const Command& command, std::uint32_t flags, RequestId id, Timeout timeout) const {
+    Call<Answer> submit(const Command& command, std::uint32_t flags, RequestId id, Timeout timeout, std::string_view key = {},
+                        std::chrono::milliseconds retention = {}) const {
         return begin<Answer, detail::answer_of<Answer>>([&](auto done, void* ctx) {
             std::string space;
             rsl_write request = detail::write_of<State>(command, space);
             request.flags = flags;
             request.client = id.client;
             request.number = id.number;
+            request.key = {reinterpret_cast<const std::uint8_t*>(key.data()), key.size()};
+            request.retention_ms = static_cast<std::uint64_t>(std::max<std::int64_t>(retention.count(), 0));
             request.timeout_ms = detail::limit_of(timeout);
             return rsl_replica_write(handle(), &request, done, ctx);
         });

@@ -35,10 +35,10 @@
 // Too many requests wait.
 #define RSL_OUTCOME_BUSY 3
 
-// The command is too large, or an operator has had it skipped.
+// The command is too large, its key or retention is invalid, or an operator has had it skipped.
 #define RSL_OUTCOME_INVALID 4
 
-// The command needs a version that not all members have yet.
+// The command needs a version, or its key a release, that not all members have yet.
 #define RSL_OUTCOME_TOO_EARLY 5
 
 // The replica has ended, or is being stopped.
@@ -65,14 +65,20 @@
 // Any other failure. The text gives the reason.
 #define RSL_OUTCOME_FAILED 13
 
-// The client has used the number of this request for another command. Since ABI 1.15.
+// The number or the key of this request was used for another command. Since ABI 1.15.
 #define RSL_OUTCOME_OTHER_COMMAND 14
+
+// The set has no room for another idempotency key until earlier ones end. Since ABI 1.16.
+#define RSL_OUTCOME_KEYS_FULL 15
 
 // Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
 #define RSL_WRITE_ONCE 1
 
 // Flag of a write: only a leader takes it, and it has no time limit.
 #define RSL_WRITE_AT_LEADER 2
+
+// Flag of a write, without any other: the command is applied once within the retention of its key. Since ABI 1.16.
+#define RSL_WRITE_KEY 4
 
 // A second state may be made, loaded and destroyed to prove a checkpoint. Without snapshot, no command is applied meanwhile.
 #define RSL_STATES_MAY_SHARE 1
@@ -126,6 +132,18 @@ typedef struct rsl_position {
   uint32_t index;
 } rsl_position;
 
+// What all members know about a command while they apply it.
+typedef struct rsl_applying {
+  // sizeof(rsl_applying).
+  uint32_t struct_size;
+  // The version of the set.
+  uint32_t version;
+  // The place of the command in the history.
+  struct rsl_position position;
+  // The time of its batch, as in rsl_command.
+  uint64_t time_us;
+} rsl_applying;
+
 // A command that is applied, or was.
 typedef struct rsl_command {
   // Its bytes. In a stream, NULL means that the application got only the time.
@@ -134,7 +152,7 @@ typedef struct rsl_command {
   size_t len;
   // Its place in the history.
   struct rsl_position position;
-  // The time of its batch, in microseconds since 1970. It is 0 for an application that keeps no time.
+  // The time of its batch, in microseconds since 1970. It advances with each command only for an application that keeps time.
   uint64_t time_us;
 } rsl_command;
 
@@ -249,6 +267,14 @@ typedef void (RSL_CALL *rsl_member_fn)(void *ctx, const struct rsl_replica_membe
 // Takes an RSL_HEALTH code, and the reason unless the replica is ready.
 typedef void (RSL_CALL *rsl_health_fn)(void *ctx, int32_t health, const char *why);
 
+// Some bytes.
+typedef struct rsl_slice {
+  // The first one.
+  const uint8_t *bytes;
+  // Their number.
+  size_t len;
+} rsl_slice;
+
 // A write.
 typedef struct rsl_write {
   // sizeof(rsl_write).
@@ -267,6 +293,10 @@ typedef struct rsl_write {
   uint32_t timeout_ms;
   // The version of the set that the command needs.
   uint32_t required_version;
+  // With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
+  struct rsl_slice key;
+  // With RSL_WRITE_KEY: for how long a repeat gets the first answer. Since ABI 1.16.
+  uint64_t retention_ms;
 } rsl_write;
 
 // How a call has ended. No text is NULL.
@@ -289,10 +319,16 @@ typedef struct rsl_outcome {
   struct rsl_position position;
   // With RSL_OUTCOME_FORGOTTEN: the number to exceed.
   uint64_t number;
-  // After a failed write: the member that leads, or an empty text.
+  // After a failed write or a change of the leader: the member that leads, or an empty text.
   const char *leader;
   // Where clients reach that member, or an empty text.
   const char *leader_address;
+  // The answers to many writes, or to the commands of a stream. One that has no encoded form has NULL for its bytes. Since ABI 1.16.
+  const struct rsl_slice *answers;
+  // Their number.
+  size_t answer_count;
+  // Of rsl_replica_progress_changed, and otherwise NULL. Since ABI 1.16.
+  const struct rsl_replica_progress *progress;
 } rsl_outcome;
 
 // Completes a call.
@@ -337,6 +373,9 @@ int32_t RSL_CALL rsl_callback_failed(const char *why);
 // it before, or if the service declares versions. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
 
+// Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
+rsl_status RSL_CALL rsl_get_applying(struct rsl_applying *applying);
+
 // Writes all of these bytes. After RSL_E_IO the callback should give up: it has failed in any case.
 rsl_status RSL_CALL rsl_output_write(struct rsl_output *output, const void *bytes, size_t len);
 
@@ -375,13 +414,23 @@ rsl_status RSL_CALL rsl_replica_get_members(const struct rsl_replica *replica, r
 rsl_status RSL_CALL rsl_replica_get_health(const struct rsl_replica *replica, rsl_health_fn take, void *ctx);
 
 // Replicates a command, and completes with its answer when this member has applied it. Without flags it works at any member, waits
-// through elections, and is applied once at most. With RSL_WRITE_ONCE it is also repeated while its outcome is unknown.
+// through elections, and is applied once at most. With RSL_WRITE_ONCE or RSL_WRITE_KEY it is also repeated while its outcome is unknown.
 //
 // The library cannot tell whether the application can read the command. One that apply fails at ends every member.
 rsl_status RSL_CALL rsl_replica_write(const struct rsl_replica *replica,
                                       const struct rsl_write *write,
                                       rsl_done_fn done,
                                       void *ctx);
+
+// Replicates commands in this order at less cost, and completes with their answers. Only a leader takes them, and there is no time
+// limit. They are no transaction: after RSL_OUTCOME_UNKNOWN any number of the first ones may be applied. required_version is the
+// highest that one of them needs. Since ABI 1.16.
+rsl_status RSL_CALL rsl_replica_write_many(const struct rsl_replica *replica,
+                                           const struct rsl_slice *commands,
+                                           size_t count,
+                                           uint32_t required_version,
+                                           rsl_done_fn done,
+                                           void *ctx);
 
 // Calls read, once at most, with a state that contains every write that was answered before this call, at any member. Then it
 // completes, with the position from which a stream continues that state. Both callbacks get ctx, on the thread of the completions.
@@ -396,14 +445,6 @@ rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica,
                                            rsl_read_fn read,
                                            void *ctx);
 
-// Completes with the next applied commands from a position on, and the position after them. After timeout_ms without a command it
-// completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory.
-rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
-                                     const struct rsl_position *from,
-                                     uint32_t timeout_ms,
-                                     rsl_done_fn done,
-                                     void *ctx);
-
 // Completes when the set works and this member is up to date, or the replica has ended.
 rsl_status RSL_CALL rsl_replica_ready(const struct rsl_replica *replica, rsl_done_fn done, void *ctx);
 
@@ -412,6 +453,36 @@ rsl_status RSL_CALL rsl_replica_ready(const struct rsl_replica *replica, rsl_don
 rsl_status RSL_CALL rsl_replica_ended(const struct rsl_replica *replica,
                                       rsl_done_fn done,
                                       void *ctx);
+
+// Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
+// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory.
+rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
+                                     const struct rsl_position *from,
+                                     uint32_t timeout_ms,
+                                     rsl_done_fn done,
+                                     void *ctx);
+
+// Like rsl_replica_next. Without a position, or if this member no longer has that command, it works like rsl_replica_read instead, and
+// waits through elections. Give the position of each outcome to the next call, at any member. Since ABI 1.16.
+rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
+                                          const struct rsl_position *from_or_null,
+                                          uint32_t timeout_ms,
+                                          rsl_read_fn read,
+                                          rsl_done_fn done,
+                                          void *ctx);
+
+// Completes when this member knows of another leader than the one with the id known. The outcome names it. An empty text, there and
+// here, means that there is an election. Since ABI 1.16.
+rsl_status RSL_CALL rsl_replica_leader_changed(const struct rsl_replica *replica,
+                                               const char *known,
+                                               rsl_done_fn done,
+                                               void *ctx);
+
+// Completes with the progress of this member, as soon as that differs from known or the member has ended. Since ABI 1.16.
+rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *replica,
+                                                 const struct rsl_replica_progress *known,
+                                                 rsl_done_fn done,
+                                                 void *ctx);
 
 // Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
 // the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.

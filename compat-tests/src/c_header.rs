@@ -85,7 +85,7 @@ pub fn replicated_path() -> PathBuf {
 /// # Errors
 /// When the crate cannot be parsed.
 pub fn generate_replicated() -> Result<String> {
-    let files = "types callback replica calls administration test_set";
+    let files = "types callback replica calls watching administration test_set";
     let beginning = "\n#include \"rsl_c.h\"\n\n#pragma pack(push, 8)";
     header_of("rsl-ffi/src/replicated", files, "RSL_REPLICATED_C_H", REPLICATED, beginning)
 }

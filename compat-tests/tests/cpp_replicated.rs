@@ -59,6 +59,7 @@ tests! {
     calls_after_a_stop_or_a_move_are_errors: "stopped",
     a_fork_a_used_number_and_endless_repeats_end_in_errors: "mistakes",
     writes_work_at_any_member_and_once: "writes",
+    a_web_service_has_keys_subscriptions_executors_and_cancellation: "web",
     a_stream_continues_a_read_at_any_member: "stream",
     a_new_command_waits_for_its_version: "versions",
     members_change_and_a_leader_hands_over: "members",

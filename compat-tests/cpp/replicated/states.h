@@ -75,7 +75,7 @@ struct Order {
     std::int64_t amount;
 };
 
-// An answer with a codec of its own, which cannot read a total of -1.
+// An answer with a codec of its own, which cannot read a total of -1, or write one of -2.
 struct Total {
     std::int64_t value;
 };
@@ -93,7 +93,10 @@ template <> struct rsl::Codec<Order> {
 };
 
 template <> struct rsl::Codec<Total> {
-    static void encode(Total total, std::string& into) { Codec<std::int64_t>::encode(total.value, into); }
+    static void encode(Total total, std::string& into) {
+        if (total.value == -2) throw std::runtime_error("no form for this total");
+        Codec<std::int64_t>::encode(total.value, into);
+    }
     static Total decode(std::string_view bytes) {
         const auto value = Codec<std::int64_t>::decode(bytes);
         if (value == -1) throw std::runtime_error("no such total");
@@ -122,6 +125,7 @@ struct Bank {
         if (order.kind == Order::BadAnswer) return {-1};
         total = order.kind == Order::Double ? total * 2 : total + order.amount;
         last = at;
+        applying = rsl::Applying::current().value();
         return {total};
     }
     void save(std::ostream& out) const {
@@ -157,6 +161,7 @@ struct Bank {
     std::int64_t total = 0;
     std::uint32_t version = 0;
     rsl::Position last;
+    rsl::Applying applying;
     bool was_loaded = false;
     static inline std::atomic<int> alive{0}, digests{0};
     static inline std::atomic<std::uint64_t> begun{0};

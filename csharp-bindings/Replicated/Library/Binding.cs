@@ -92,6 +92,20 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
 
     internal TCommand DecodeCommand(ReadOnlySpan<byte> bytes) => commands.Decode(bytes);
 
+    internal bool TryDecodeAnswer(byte[]? bytes, out TAnswer? answer)
+    {
+        try
+        {
+            answer = bytes is null ? default : DecodeAnswer(bytes);
+            return bytes is not null;
+        }
+        catch (ReplicatedException)
+        {
+            answer = default;
+            return false;
+        }
+    }
+
     internal TAnswer DecodeAnswer(ReadOnlySpan<byte> bytes)
     {
         if (bytes.SequenceEqual(NoAnswer))

@@ -5,7 +5,7 @@ namespace Rsl;
 /// <summary>Why a call has failed.</summary>
 public enum Failure
 {
-    // The numbers from 1 to 14 are the RSL_OUTCOME codes of the C ABI.
+    // The numbers from 1 to 15 are the RSL_OUTCOME codes of the C ABI.
 
     /// <summary>This member does not lead. The exception names the leader, if one is known.</summary>
     NotLeader = 1,
@@ -16,10 +16,10 @@ public enum Failure
     /// <summary>Too many requests wait.</summary>
     Busy = 3,
 
-    /// <summary>The command is too large, cannot be encoded and read again, or an operator has had it skipped.</summary>
+    /// <summary>The command is too large or cannot be encoded and read again, its key is invalid, or an operator has had it skipped.</summary>
     Invalid = 4,
 
-    /// <summary>The command needs a version that not all members have yet.</summary>
+    /// <summary>The command needs a version, or its key a release, that not all members have yet.</summary>
     TooEarly = 5,
 
     /// <summary>The member does not run, or is being stopped.</summary>
@@ -46,8 +46,11 @@ public enum Failure
     /// <summary>Any other failure. The message gives the reason.</summary>
     Failed = 13,
 
-    /// <summary>The client has used the number of this request for another command.</summary>
+    /// <summary>The number or the key of this request was used for another command.</summary>
     OtherCommand = 14,
+
+    /// <summary>The set has no room for another idempotency key until earlier ones end. See the setting KeyMemory.</summary>
+    KeysFull = 15,
 
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
     WrongSetting = 100,
@@ -59,7 +62,7 @@ public enum Advice
     /// <summary>Nothing was executed, and a repeat may succeed: after a pause, or at the leader.</summary>
     Retry,
 
-    /// <summary>The command may have been executed, so only a write with a <see cref="RequestId"/> can be repeated without harm.</summary>
+    /// <summary>The command may have been executed, so only a write with a <see cref="RequestId"/> or a key can be repeated without harm.</summary>
     Unknown,
 
     /// <summary>Nothing was executed, and a repeat at this member would fail in the same way.</summary>
@@ -80,7 +83,8 @@ public sealed class ReplicatedException : Exception
 
     /// <summary>Whether a repeat is harmless, and whether it is worth it.</summary>
     public Advice Advice => !IsNotExecuted ? Advice.Unknown
-        : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut ? Advice.Retry : Advice.Refused;
+        : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull ? Advice.Retry
+        : Advice.Refused;
 
     /// <summary>After a failed write: the id of the member that leads, if one is known.</summary>
     public string? Leader { get; internal init; }

@@ -28,6 +28,13 @@ public interface IReplicated : IAsyncDisposable, IDisposable
     /// <exception cref="ReplicatedException">It has ended by itself. The inner exception is that of the state, if there was one.</exception>
     Task EndedAsync(CancellationToken cancellationToken = default);
 
+    /// <summary>Waits until this member knows of another leader than the one with this id. Null means that there is an election.</summary>
+    Task<SetLeader?> LeaderChangedAsync(string? known, CancellationToken cancellationToken = default) => throw new NotSupportedException();
+
+    /// <summary>Returns <see cref="Progress"/> as soon as that differs from the known one, or this member has ended.</summary>
+    Task<MemberProgress> ProgressChangedAsync(MemberProgress known, CancellationToken cancellationToken = default) =>
+        throw new NotSupportedException();
+
     /// <summary>
     /// Makes these the members, and waits until they are. Each is ID@HOST:PORT. New members were started with the setting Address, and
     /// vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.

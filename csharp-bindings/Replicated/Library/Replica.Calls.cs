@@ -14,7 +14,7 @@ internal abstract partial class Replica
         {
             Native.Progress now = new() { Size = (uint)sizeof(Native.Progress) };
             Errors.Check(Use(handle => Native.rsl_replica_get_progress(handle, ref now)));
-            return new(now.IsLeader != 0, now.HasEnded != 0, now.Applied, now.Version, now.Run);
+            return ProgressOf(now);
         }
     }
 
@@ -23,6 +23,10 @@ internal abstract partial class Replica
 
     public unsafe MemberHealth CheckHealth()
     {
+        if (Starting is not null)
+        {
+            return new(Readiness.Waits, "The member loads its state.");
+        }
         try
         {
             MemberHealth health = Collect(
@@ -37,6 +41,28 @@ internal abstract partial class Replica
 
     public Task ReadyAsync(CancellationToken cancellationToken = default) =>
         Ask(static (handle, context) => Native.rsl_replica_ready(handle, Call.DoneCallback, context), cancellationToken);
+
+    public unsafe Task<SetLeader?> LeaderChangedAsync(string? known, CancellationToken cancellationToken = default) =>
+        Ask<SetLeader?>(
+            (handle, context) => Native.rsl_replica_leader_changed(handle, Whole(known ?? ""), Call.DoneCallback, context),
+            static (in outcome) => *outcome.Leader == 0 ? null : new(Text(outcome.Leader), Text(outcome.LeaderAddress)),
+            cancellationToken);
+
+    public unsafe Task<MemberProgress> ProgressChangedAsync(MemberProgress known, CancellationToken cancellationToken = default)
+    {
+        Native.Progress old = new()
+        {
+            Size = (uint)sizeof(Native.Progress),
+            Version = known.SetVersion,
+            IsLeader = known.IsLeader ? 1 : 0,
+            Applied = known.AppliedDecree,
+            Run = known.Loads,
+        };
+        return Ask(
+            (handle, context) => Native.rsl_replica_progress_changed(handle, in old, Call.DoneCallback, context),
+            static (in outcome) => ProgressOf(*outcome.Progress),
+            cancellationToken);
+    }
 
     public Task SetMembersAsync(IEnumerable<string> members, CancellationToken cancellationToken = default) =>
         Ask(
@@ -69,11 +95,24 @@ internal abstract partial class Replica
         Ask((handle, context) => Native.rsl_replica_backup(handle, Whole(file), Call.DoneCallback, context), cancellationToken);
 
     internal Task<T> Ask<T>(Func<ReplicaHandle, nint, int> begin, Result<T> result, CancellationToken token) =>
-        new Call<T>(Application, result).Start(context => Use(handle => begin(handle, context)), token);
+        Begin(new Call<T>(Application, result), begin, token);
+
+    internal Task<T> Begin<T>(Call<T> call, Func<ReplicaHandle, nint, int> begin, CancellationToken token)
+    {
+        async Task<T> After(Task start)
+        {
+            await start.WaitAsync(token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+            return await Now().ConfigureAwait(false);
+        }
+        Task<T> Now() => call.Start(context => Use(handle => begin(handle, context)), token);
+        return Starting is Task start ? After(start) : Now();
+    }
 
     private protected Task<T> Read<T>(IReader reader, Result<T> result, CancellationToken token) =>
-        new ReadCall<T>(Application, reader, result).Start(
-            context => Use(handle => Native.rsl_replica_read(handle, Call.ReadCallback, Call.DoneCallback, context)), token);
+        Begin(
+            new ReadCall<T>(Application, reader, result),
+            static (handle, context) => Native.rsl_replica_read(handle, Call.ReadCallback, Call.DoneCallback, context),
+            token);
 
     /// <summary>Makes a call whose callbacks fill an object before it returns.</summary>
     private protected T Collect<T>(T target, Func<ReplicaHandle, nint, int> call)
@@ -90,6 +129,8 @@ internal abstract partial class Replica
             Free(context);
         }
     }
+
+    private static MemberProgress ProgressOf(Native.Progress now) => new(now.IsLeader != 0, now.HasEnded != 0, now.Applied, now.Version, now.Run);
 
     [UnmanagedCallersOnly]
     private static unsafe void TakeMember(nint context, Native.Member* member) =>

@@ -18,6 +18,8 @@ internal abstract partial class Replica(Application application) : IReplicated
     /// <summary>Completes when the native replica is gone that was stopped.</summary>
     private Task freed = Task.CompletedTask;
 
+    private volatile Task? starting;
+
     /// <summary>How the member has ended, unless it belongs to a test set, where it may start again.</summary>
     private Task? ended;
 
@@ -30,7 +32,21 @@ internal abstract partial class Replica(Application application) : IReplicated
     /// <summary>Why the member has ended by itself.</summary>
     internal ReplicatedException? Fault => ended?.Exception?.InnerException as ReplicatedException;
 
-    internal ReplicaHandle Handle => handle ?? throw Absence();
+    /// <summary>The start, while it is under way. A host runs beside a long one, and its calls wait for that.</summary>
+    internal Task? Starting => handle is null && starting is { IsCompleted: false } start && !isDisposed ? start : null;
+
+    internal ReplicaHandle Handle
+    {
+        get
+        {
+            // The start waits for a callback.
+            if (Starting is Task start && !Threads.IsInCallback)
+            {
+                start.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing).GetAwaiter().GetResult();
+            }
+            return handle ?? throw Absence();
+        }
+    }
 
     public Task EndedAsync(CancellationToken cancellationToken = default) =>
         ended is null || isDisposed
@@ -61,7 +77,7 @@ internal abstract partial class Replica(Application application) : IReplicated
     {
         token.ThrowIfCancellationRequested();
         string[] pairs = settings.Pairs();
-        Task start = Threads.Run(() => Start(settings, pairs));
+        Task start = starting = Threads.Run(() => Start(settings, pairs));
         try
         {
             await start.WaitAsync(token).ConfigureAwait(false);

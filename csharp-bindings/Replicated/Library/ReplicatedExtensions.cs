@@ -1,5 +1,6 @@
 // The calls that take or return commands. As extensions they let the compiler infer the types of the state.
 
+using System.Buffers;
 using System.Runtime.CompilerServices;
 using Rsl.Interop;
 
@@ -21,7 +22,7 @@ public static class ReplicatedExtensions
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member, TCommand command, CancellationToken cancellationToken = default) =>
         WriteCall<TCommand, TAnswer>.Start(member.Replica, command, default, cancellationToken);
 
-    /// <summary>Replicates a command with a request id, only at the leader, or with another time limit.</summary>
+    /// <summary>Replicates a command with a request id or a key, only at the leader, or with another time limit.</summary>
     /// <exception cref="ReplicatedException"><see cref="ReplicatedException.IsNotExecuted"/> says whether a repeat is harmless.</exception>
     /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
     public static ValueTask<TAnswer> WriteAsync<TCommand, TAnswer>(
@@ -40,6 +41,82 @@ public static class ReplicatedExtensions
         TCommand command,
         CancellationToken cancellationToken = default) =>
         WriteCall<TCommand, TAnswer>.Start(member.Replica, command, new() { Id = id }, cancellationToken);
+
+    /// <summary>
+    /// Replicates a command once within the retention of an idempotency key. A repeat at any member gets the first answer, and another
+    /// command gets <see cref="Failure.OtherCommand"/>.
+    /// </summary>
+    /// <exception cref="ReplicatedException">There is no answer. A repeat within the retention is always harmless.</exception>
+    /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
+    public static ValueTask<TAnswer> WriteWithKeyAsync<TCommand, TAnswer>(
+        this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
+        string key,
+        TimeSpan retention,
+        TCommand command,
+        CancellationToken cancellationToken = default) =>
+        WriteCall<TCommand, TAnswer>.Start(member.Replica, command, new() { Key = new(key, retention) }, cancellationToken);
+
+    /// <summary>
+    /// Replicates commands in this order at less cost, and returns their answers. Only a leader takes them. They are no transaction:
+    /// after <see cref="Failure.Unknown"/> any number of the first ones may be applied.
+    /// </summary>
+    /// <exception cref="ReplicatedException"><see cref="ReplicatedException.IsNotExecuted"/> says that none of them was applied.</exception>
+    /// <exception cref="OperationCanceledException">The token has ended the wait. The commands may be applied all the same.</exception>
+    public static async Task<TAnswer[]> WriteManyAsync<TCommand, TAnswer>(
+        this IReplicated<IReplicatedState<TCommand, TAnswer>> member, IEnumerable<TCommand> commands, CancellationToken cancellationToken = default)
+    {
+        Binding<TCommand, TAnswer> binding = member.Replica.Typed<TCommand, TAnswer>();
+        (ArrayBufferWriter<byte> all, ArrayBufferWriter<byte> one, List<int> lengths, uint version) = (new(), new(), [], 0);
+        foreach (TCommand command in commands)
+        {
+            one.ResetWrittenCount();
+            version = Math.Max(version, binding.Encode(command, one));
+            all.Write(one.WrittenSpan);
+            lengths.Add(one.WrittenCount);
+        }
+        byte[]?[] answers = await member.Replica.Ask(
+            (handle, context) => WriteMany(handle, all.WrittenSpan, lengths, version, context), Answers, cancellationToken).ConfigureAwait(false);
+        return [.. answers.Select(answer => binding.DecodeAnswer(answer))];
+    }
+
+    /// <summary>
+    /// Returns what a function reads from the state, and then each later command with its answer, without an end. Whenever this member
+    /// no longer has the next command, it returns the state again. It waits through elections.
+    /// </summary>
+    /// <param name="member">The member.</param>
+    /// <param name="read">It works as in ReadAsync. Name the type of its parameter, as in (Store store) => store.Count.</param>
+    /// <param name="from">The position Next of an earlier subscription, which this one then continues.</param>
+    /// <param name="cancellationToken">It ends the subscription.</param>
+    /// <exception cref="ReplicatedException">The member has ended.</exception>
+    public static async IAsyncEnumerable<Update<T, TCommand, TAnswer>> SubscribeAsync<TState, T, TCommand, TAnswer>(
+        this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
+        Func<TState, T> read,
+        Position? from = null,
+        [EnumeratorCancellation] CancellationToken cancellationToken = default)
+        where TState : IReplicatedState<TCommand, TAnswer>
+    {
+        ArgumentNullException.ThrowIfNull(read);
+        (Replica replica, Binding<TCommand, TAnswer> binding) = (member.Replica, member.Replica.Typed<TCommand, TAnswer>());
+        while (true)
+        {
+            Reader<TState, T> reader = new(read);
+            ReadCall<((Applied<byte[]>[], Position), byte[]?[])> call = new(
+                replica.Application, reader, static (in outcome) => (Portion(in outcome), Answers(in outcome)));
+            ((Applied<byte[]>[] portion, Position next), byte[]?[] answers) =
+                await replica.Begin(call, (handle, context) => Subscribe(handle, from, context), cancellationToken).ConfigureAwait(false);
+            if (reader.HasRead)
+            {
+                yield return new(next, HasState: true, reader.Take(), default, HasAnswer: false, default);
+            }
+            foreach (((Position at, DateTimeOffset time, bool hasCommand, byte[]? bytes), byte[]? encoded) in portion.Zip(answers))
+            {
+                cancellationToken.ThrowIfCancellationRequested();
+                Applied<TCommand> applied = new(at, time, hasCommand, hasCommand ? binding.DecodeCommand(bytes) : default);
+                yield return new(at.Next(), HasState: false, default, applied, binding.TryDecodeAnswer(encoded, out TAnswer? answer), answer);
+            }
+            from = next;
+        }
+    }
 
     /// <summary>
     /// Returns the applied commands from a position on, in order and each once, without an end. FollowAsync gives the first position,
@@ -69,6 +146,36 @@ public static class ReplicatedExtensions
     /// <summary>Applies a command exactly once, through any election, and returns its answer.</summary>
     public static Task<TAnswer> WriteAsync<TCommand, TAnswer>(this ITestSet<IReplicatedState<TCommand, TAnswer>> set, TCommand command) =>
         set.Steps.WriteAsync<TCommand, TAnswer>(command);
+
+    private static unsafe int Subscribe(ReplicaHandle handle, Position? from, nint context)
+    {
+        Position at = from.GetValueOrDefault();
+        return Native.rsl_replica_subscribe(handle, from is null ? null : &at, PollMilliseconds, Call.ReadCallback, Call.DoneCallback, context);
+    }
+
+    private static unsafe int WriteMany(ReplicaHandle handle, ReadOnlySpan<byte> all, List<int> lengths, uint version, nint context)
+    {
+        var commands = new Native.Slice[lengths.Count];
+        fixed (byte* first = all)
+        {
+            for (int place = 0, begin = 0; place < commands.Length; begin += lengths[place++])
+            {
+                commands[place] = new() { Bytes = first + begin, Length = (nuint)lengths[place] };
+            }
+            return Native.rsl_replica_write_many(handle, commands, (nuint)commands.Length, version, Call.DoneCallback, context);
+        }
+    }
+
+    private static unsafe byte[]?[] Answers(in Native.Outcome outcome)
+    {
+        var answers = new byte[]?[outcome.AnswerCount];
+        for (int place = 0; place < answers.Length; place++)
+        {
+            Native.Slice answer = outcome.Answers[place];
+            answers[place] = answer.Bytes is null ? null : Marshalling.Bytes(answer.Bytes, answer.Length).ToArray();
+        }
+        return answers;
+    }
 
     /// <summary>It only copies the commands, because all answers of the member wait for this thread.</summary>
     private static unsafe (Applied<byte[]>[], Position) Portion(in Native.Outcome outcome)

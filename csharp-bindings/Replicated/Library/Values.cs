@@ -2,6 +2,8 @@
 
 using System.Diagnostics.CodeAnalysis;
 using System.Globalization;
+using System.Text;
+using Rsl.Interop;
 
 namespace Rsl;
 
@@ -56,11 +58,26 @@ public readonly record struct Position(ulong Decree, uint Index) : IComparable<P
 /// <param name="Number">It is higher for each new request of the client.</param>
 public readonly record struct RequestId(ulong Client, ulong Number);
 
+/// <summary>An idempotency key, as a web client sends it.</summary>
+/// <param name="Bytes">It has 1 to 1,024 of them.</param>
+/// <param name="Retention">For how long after the command was applied a repeat gets the first answer.</param>
+public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpan Retention)
+{
+    /// <summary>Takes the UTF-8 bytes of a text.</summary>
+    public IdempotencyKey(string text, TimeSpan retention)
+        : this(Encoding.UTF8.GetBytes(text), retention)
+    {
+    }
+}
+
 /// <summary>How a command is written.</summary>
 public readonly record struct WriteOptions
 {
     /// <summary>With an id, a repeat gets the first answer, and the library itself repeats the write while its outcome is unknown.</summary>
     public RequestId? Id { get; init; }
+
+    /// <summary>A key works like an <see cref="Id"/>, and needs no numbers. It cannot be combined with that, or with <see cref="AtLeader"/>.</summary>
+    public IdempotencyKey? Key { get; init; }
 
     /// <summary>Only a leader takes the write, and others fail with <see cref="Failure.NotLeader"/>. It has no time limit.</summary>
     public bool AtLeader { get; init; }
@@ -79,6 +96,38 @@ public readonly record struct Applied<TCommand>(
     DateTimeOffset Time,
     [property: MemberNotNullWhen(true, "Command")] bool HasCommand,
     TCommand? Command);
+
+/// <summary>One step of a subscription: what was read from the state, which replaces all earlier steps, or else the next command.</summary>
+/// <param name="Next">Where a subscription at any member continues this one.</param>
+/// <param name="HasState">Whether this step is the state.</param>
+/// <param name="State">What was read, if it is.</param>
+/// <param name="Applied">The command, if it is not.</param>
+/// <param name="HasAnswer">False without a command, or if its answer cannot be encoded and read again.</param>
+/// <param name="Answer">The answer to that command.</param>
+public readonly record struct Update<T, TCommand, TAnswer>(
+    Position Next, bool HasState, T? State, Applied<TCommand> Applied, bool HasAnswer, TAnswer? Answer);
+
+/// <summary>What all members know about a command while they apply it.</summary>
+/// <param name="Position">Its place in the history.</param>
+/// <param name="Time">The time of its batch. It advances with each command only for an <see cref="ITimedState"/> or a state on disk.</param>
+/// <param name="SetVersion">The version of the set.</param>
+public readonly record struct Applying(Position Position, DateTimeOffset Time, uint SetVersion)
+{
+    /// <summary>That of the command which this thread applies. It is null outside of Apply.</summary>
+    public static unsafe Applying? Current
+    {
+        get
+        {
+            Native.Applying now = new() { Size = (uint)sizeof(Native.Applying) };
+            return Native.rsl_get_applying(ref now) == 0 ? new(now.Position, Marshalling.Time(now.Time), now.Version) : null;
+        }
+    }
+}
+
+/// <summary>The member that leads the set.</summary>
+/// <param name="Id">Its id.</param>
+/// <param name="ClientAddress">Where clients reach it, or an empty text.</param>
+public sealed record SetLeader(string Id, string ClientAddress);
 
 /// <summary>What a member does.</summary>
 /// <param name="IsLeader">Whether it leads the set.</param>

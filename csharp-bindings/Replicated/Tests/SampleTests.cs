@@ -26,12 +26,26 @@ static class SampleTests
         using HttpClient client = new(new SocketsHttpHandler { UseProxy = false }) { Timeout = TimeSpan.FromSeconds(40) };
         string Url(int id, string path = "keys/colour") => $"http://127.0.0.1:{ports[id]}/{path}";
         Task Healthy(int id) => Until(() =>
-            client.GetStringAsync(Url(id, "health")).ContinueWith(got => got.IsCompletedSuccessfully && got.Result == "Healthy").Result);
+            client.GetStringAsync(Url(id, "readyz")).ContinueWith(got => got.IsCompletedSuccessfully).Result);
+        async Task<HttpStatusCode> PutOnce(int id, string value)
+        {
+            using HttpRequestMessage request = new(HttpMethod.Put, Url(id)) { Content = new StringContent(value), Headers = { { "Idempotency-Key", "k" } } };
+            return (await client.SendAsync(request)).StatusCode;
+        }
         try
         {
             await Task.WhenAll(Healthy(0), Healthy(1), Healthy(2));
             Equal(HttpStatusCode.NotFound, (await client.GetAsync(Url(0))).StatusCode);
-            Equal(HttpStatusCode.Created, (await client.PutAsync(Url(1), new StringContent("red"))).StatusCode);
+            using (StreamReader events = new(await client.GetStreamAsync(Url(0, "changes"))))
+            {
+                Equal("event: state", await events.ReadLineAsync());
+                Equal((HttpStatusCode.Created, HttpStatusCode.Created), (await PutOnce(1, "red"), await PutOnce(2, "red")));
+                Equal(HttpStatusCode.UnprocessableEntity, await PutOnce(2, "blue"));
+                while (await events.ReadLineAsync() is not ("event: change" or null))
+                {
+                }
+                Contains("\"value\":\"red\"", await events.ReadLineAsync());
+            }
             Equal("red", await client.GetStringAsync(Url(2)));
             // Each member ends in turn, until one has led at its end.
             bool hasHandedOver = false;

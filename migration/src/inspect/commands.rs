@@ -161,6 +161,7 @@ impl Entry<'_> {
         };
         match kind {
             Kind::Numbered(id) | Kind::Checked(id) => ("once".to_owned(), Some(id), command),
+            Kind::Keyed(key) => (format!("key={:016x}", key.hash[0].swap_bytes()), None, command),
             Kind::Check { .. } => ("check".to_owned(), None, command),
             Kind::Version(version) => (format!("version={version}"), None, command),
             Kind::Agreed(agreed) => {

@@ -105,7 +105,8 @@ impl World<'_> {
         let Some(time) = population.admit(service, (end.node, self.now, local), &mut payload)? else {
             return Ok(None);
         };
-        let at = Submission { service, time, now: self.now, payload: &payload };
+        let at =
+            Submission { service, time, now: self.now, member: Some((end.node, local)), payload: &payload };
         match way {
             Way::Plain => Ok(population.plain(at)),
             Way::MaybeOnce => population.write(at, process.state.is_primary_as_told()),

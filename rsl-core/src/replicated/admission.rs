@@ -21,7 +21,8 @@ impl<A: Replicable> Replicated<A> {
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let shared = self.0.replica.shared();
         let clocks = || (wall_time(), shared.clock.now());
-        match self.0.machine.core.admit(A::version_for(command), &shared.service, clocks) {
+        let needs = (A::version_for(command), matches!(kind, Kind::Keyed(_)));
+        match self.0.machine.core.admit(needs, &shared.service, clocks) {
             Ok(time) => encode(
                 kind,
                 time,
@@ -48,8 +49,10 @@ impl<A: Replicable> Replicated<A> {
                 Ok(request) => return Ok(request),
                 Err(why) => why,
             };
-            let (now, is_hopeless) =
-                (Instant::now(), matches!(why, TooEarly::Version { may_rise: false, .. }));
+            let (now, is_hopeless) = (
+                Instant::now(),
+                matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false }),
+            );
             let limit = *limit.get_or_insert(now + AT_LEADER);
             if self.is_ending() {
                 return Err(WriteError::Stopped);
@@ -60,6 +63,7 @@ impl<A: Replicable> Replicated<A> {
                     TooEarly::Version { version, .. } => {
                         WriteError::TooEarly { needs: A::version_for(command), version }
                     }
+                    TooEarly::Keys { .. } => WriteError::NoKeysYet,
                     TooEarly::Clocks => WriteError::NotTaken,
                 });
             }

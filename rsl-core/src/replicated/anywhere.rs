@@ -28,7 +28,7 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        self.forward(None, command, timeout).await
+        self.forward(Kind::Command, command, timeout).await
     }
 
     /// Like [`write_once`](Self::write_once), at any member. It repeats the request by itself while the outcome is unknown, so the
@@ -42,18 +42,18 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        self.forward(Some(id), command, timeout).await
+        self.forward(Kind::Checked(id), command, timeout).await
     }
 
-    async fn forward(
+    pub(super) async fn forward(
         &self,
-        id: Option<RequestId>,
+        kind: Kind,
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
         let (machine, begun, until) = (&self.0.machine, Instant::now(), timer::deadline(timeout));
-        let request = self.request(Kind::forwarded(id), command, Some(until)).await?;
-        let mut retries = machine.core.begin_forwarding(id, timeout).map_err(WriteError::unanswered)?;
+        let request = self.request(kind, command, Some(until)).await?;
+        let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
         loop {
             let (call, run) = (machine.calls.begin_until(until + VERDICT), machine.progress.borrow().run);
             let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
@@ -78,7 +78,7 @@ impl<A: Replicable> Replicated<A> {
                 // The replica restarts in place.
                 Err(Refused::ShuttingDown) if !self.is_ending() => {
                     call.withdraw();
-                    let mut progress = self.watch();
+                    let mut progress = self.progress();
                     let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);
                     let look_at = if is_restoring { until.min(Instant::now() + LOOK) } else { until };
                     // Rare waits are boxed, or every call would carry their room through the caches.

@@ -14,7 +14,8 @@ pub trait Application: Send + Sync + 'static {
     type Answer: Codec;
 
     /// Applies a command. A panic ends every member, again at each start, until the service is mended or an operator has the command
-    /// skipped. An invalid command needs an answer that says so.
+    /// skipped. An invalid command needs an answer that says so. [`Applying::current`](super::Applying::current) has the position,
+    /// the time and the version.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
 
     /// Writes the state to a checkpoint. No command is applied meanwhile, but reads are answered.

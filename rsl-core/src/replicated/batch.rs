@@ -1,5 +1,6 @@
 //! The commands of one decree, on their way through the application.
 
+use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::SystemTime;
@@ -42,6 +43,53 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
     /// The first one of `apply`.
     pub fn run<E>(self, mut apply: impl FnMut(Command, Position) -> Result<Answer, E>) -> Result<Notes, E> {
         let decode = if self.untyped.is_trusted() { decode } else { decode_whole };
-        self.untyped.run(|command, at| apply(decode(command), at).map(Typed))
+        self.run_bytes(|command, at| apply(decode(command), at))
+    }
+}
+
+impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
+    pub(super) fn run_bytes<E>(
+        self,
+        mut apply: impl FnMut(&[u8], Position) -> Result<Answer, E>,
+    ) -> Result<Notes, E> {
+        let (time, version, _outer) =
+            (self.untyped.time().system(), self.untyped.version(), Outer(APPLYING.get()));
+        self.untyped.run(|command, position| {
+            APPLYING.set(Some(Applying { position, time, version }));
+            apply(command, position).map(Typed)
+        })
+    }
+}
+
+/// What all members know about a command while they apply it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Applying {
+    /// Its place in the history.
+    pub position: Position,
+    /// The time of its batch. It advances with each command only if the application is [`Timed`](super::Timed) or on disk.
+    pub time: SystemTime,
+    /// The [version](super::Application::service_version) of the set.
+    pub version: u32,
+}
+
+thread_local! {
+    static APPLYING: Cell<Option<Applying>> = const { Cell::new(None) };
+}
+
+impl Applying {
+    /// That of the command which this thread applies. `None` outside of [`apply`](super::Application::apply).
+    #[must_use]
+    pub fn current() -> Option<Applying> {
+        APPLYING.get()
+    }
+}
+
+/// Puts back what the thread had before a batch, also after a panic.
+struct Outer(Option<Applying>);
+
+impl Drop for Outer {
+    fn drop(&mut self) {
+        APPLYING.set(self.0);
     }
 }

@@ -1,11 +1,18 @@
 //! What the C ABI needs beyond the public calls. Its applications are chosen at run time, and their commands are bytes.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
 
 use super::machine::Machine;
 use super::state::Typed;
-use super::{Batch, Codec, Notes, Position, ReadError, Replicable, Replicated, Settings, StartFailure};
+use super::{
+    Applied, Batch, Codec, Notes, Position, Progress, ReadError, Replicable, Replicated, Settings,
+    StartFailure, Stream, StreamError, WriteError,
+};
 use crate::metrics::Health;
+use crate::node::replicated::{Key, Kind};
 use crate::replica::shared::Replicas;
 
 pub use super::named::Named;
@@ -20,7 +27,7 @@ pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
 /// # Errors
 /// Like [`Replicated::start`].
 pub async fn start<A: Replicable>(
-    settings: Settings,
+    mut settings: Settings,
     first: A,
     create: Option<(Create<A>, Objects)>,
 ) -> Result<Replicated<A>, StartFailure> {
@@ -28,6 +35,7 @@ pub async fn start<A: Replicable>(
         settings.stream_memory,
         create.map(|(create, objects)| (Box::new(move || Typed(create())) as _, objects)),
     );
+    settings.has_own_runtime = true;
     Replicated::launch(settings, move || Machine::new(first, create, memory)).await
 }
 
@@ -55,9 +63,50 @@ pub const fn is_trusted<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> 
 /// The first one of `apply`.
 pub fn run<Command, Answer: Codec, E>(
     batch: Batch<'_, Command, Answer>,
-    mut apply: impl FnMut(&[u8], Position) -> Result<Answer, E>,
+    apply: impl FnMut(&[u8], Position) -> Result<Answer, E>,
 ) -> Result<Notes, E> {
-    batch.untyped.run(|command, at| apply(command, at).map(Typed))
+    batch.run_bytes(apply)
+}
+
+/// The first half of [`Replicated::write_with_key`], after which the bytes of the key are no longer needed.
+///
+/// # Errors
+/// When the key or its retention is invalid.
+pub fn key<A: Replicable>(
+    member: &Replicated<A>,
+    key: &[u8],
+    retention: Duration,
+) -> Result<Key, WriteError> {
+    super::keys::key_of(key, retention, member.0.key_memory)
+}
+
+/// The second half.
+///
+/// # Errors
+/// The same.
+pub async fn write_with_key<A: Replicable>(
+    member: &Replicated<A>,
+    key: Key,
+    command: &A::Command,
+    timeout: Duration,
+) -> Result<A::Answer, WriteError> {
+    member.forward(Kind::Keyed(key), command, timeout).await
+}
+
+/// Like [`Stream::next`], with the encoded answer.
+///
+/// # Errors
+/// The same.
+pub async fn next<A: Replicable>(
+    stream: &mut Stream<A>,
+) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
+    stream.next_with_answer().await
+}
+
+/// Like [`Replicated::watch`], for a caller that borrows only for a moment.
+#[must_use]
+pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progress> {
+    member.progress()
 }
 
 /// Like [`Replicated::read`], with the position from which a stream continues that state.

@@ -54,9 +54,23 @@ pub enum WriteError {
         /// The client's next request needs a higher number than this.
         up_to: u64,
     },
-    /// This client has used the same number for another command, for instance because its counter has begun again. Nothing was executed.
-    #[error("this client has used the number of the request for another command")]
+    /// The number or the key was used for another command, for instance because a counter has begun again. Nothing was executed.
+    #[error("the number or the key of the request was used for another command")]
     OtherCommand,
+    /// The set has no room for another idempotency key until earlier ones end. Nothing was executed.
+    #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
+    KeysFull,
+    /// The request was older than the retention of its key when the set got to it. An earlier attempt may have been executed.
+    #[error(
+        "the outcome is unknown: the retention of the key was over before the request was applied, or the time of the set is ahead \
+         (see docs/RECOVERY.md#a-wrong-clock)"
+    )]
+    KeyExpired,
+    /// A member runs a release without idempotency keys, or has never been heard. Nothing was executed.
+    #[error(
+        "idempotency keys need this release at every member: one has an earlier release, or has not been heard yet"
+    )]
+    NoKeysYet,
     /// The checkpoint was taken, but not copied.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
@@ -71,7 +85,7 @@ pub enum WriteError {
 pub enum Advice {
     /// Nothing was executed, and a repeat may succeed: after a pause, or at the leader. In HTTP that is 503.
     Retry,
-    /// The command may have been executed, so only a numbered request can be repeated without harm. In HTTP that is 504.
+    /// The command may have been executed, so only a request with a number or a key can be repeated without harm. In HTTP that is 504.
     Unknown,
     /// Nothing was executed, and a repeat at this member would fail in the same way.
     Refused,
@@ -85,6 +99,8 @@ impl WriteError {
             WriteError::NotLeader(_)
             | WriteError::NotTaken
             | WriteError::Busy
+            | WriteError::KeysFull
+            | WriteError::NoKeysYet
             | WriteError::TooEarly { .. } => Advice::Retry,
             _ if self.is_not_executed() => Advice::Refused,
             _ => Advice::Unknown,
@@ -95,6 +111,8 @@ impl WriteError {
         match why {
             NoAnswer::Outdated => WriteError::Outdated,
             NoAnswer::OtherCommand => WriteError::OtherCommand,
+            NoAnswer::KeysFull => WriteError::KeysFull,
+            NoAnswer::KeyExpired => WriteError::KeyExpired,
             NoAnswer::Lost => WriteError::AnswerLost,
             NoAnswer::Forgotten { up_to } => WriteError::Forgotten { up_to },
         }
@@ -108,6 +126,7 @@ impl WriteError {
             WriteError::Unknown(_)
                 | WriteError::Outdated
                 | WriteError::AnswerLost
+                | WriteError::KeyExpired
                 | WriteError::Forgotten { .. }
         )
     }

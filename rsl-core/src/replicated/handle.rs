@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 
 use super::alarm::AlarmTimer;
@@ -28,6 +28,9 @@ use crate::types::{Decree, MemberId, MemberSet};
 
 /// How long a member waits for the answers to its writes before it ends, and a leader for its successor.
 const HANDOVER: Duration = Duration::from_secs(10);
+
+/// The pause between two looks at who leads. A follower gets no callback for that.
+const LEADER_LOOK: Duration = Duration::from_millis(10);
 
 /// The member that leads the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +63,7 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) replica: Replica,
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
+    pub(super) key_memory: u64,
     /// The members as last seen. A replica that restarts in place knows none until it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
 }
@@ -129,6 +133,17 @@ pub(super) async fn blocking<T: Send + 'static>(
     })
 }
 
+/// Ends the process when the replica has ended by itself, so that its service manager starts it again.
+fn exit_after_failure(replica: Replica) -> std::io::Result<()> {
+    let watch = move || {
+        if let Some(reason) = replica.wait().filter(|reason| !matches!(reason, StopReason::Unloaded)) {
+            tracing::error!(?reason, "the member has ended, and stop_host ends its process");
+            std::process::exit(1);
+        }
+    };
+    service_thread("rsl host").spawn(watch).map(drop)
+}
+
 /// Runs something that spawns its tasks on the caller's runtime, if there is one.
 fn within<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
     let _entered = runtime.map(Handle::enter);
@@ -172,16 +187,25 @@ impl<A: Replicable> Replicated<A> {
         machine: impl FnOnce() -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let (read_timeout, runtime) = (settings.read_timeout, Handle::try_current().ok());
+        let (key_memory, stops_host) = (settings.key_memory, settings.stops_host);
+        // A runtime of one thread runs its tasks only while somebody blocks on it, and calls may come from elsewhere.
+        let is_driven = |runtime: &Handle| {
+            settings.has_own_runtime || runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+        };
+        let helpers = runtime.clone().filter(is_driven);
         let setup = settings.into_setup()?;
         // The thread makes the handle too, so that a start which is given up drops it, and thereby ends the replica.
         let start = move || {
-            let machine = Arc::new(within(runtime.as_ref(), machine));
+            let machine = Arc::new(within(runtime.as_ref(), machine).ending_calls_on(helpers.as_ref()));
             let replica = Replica::start(setup, Arc::clone(&machine) as _)?;
-            let reads = within(runtime.as_ref(), || Reads::new(replica.clone(), read_timeout));
+            let reads = Reads::new(replica.clone(), read_timeout, helpers);
             let members = Mutex::new(replica.configuration().1);
-            let inner = Inner { replica, machine, reads, members };
+            let inner = Inner { replica, machine, reads, key_memory, members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
             inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;
+            if stops_host {
+                exit_after_failure(inner.replica.clone()).map_err(StartFailure::Thread)?;
+            }
             Ok(Replicated(Arc::new(inner)))
         };
         blocking(start).await.map_err(StartFailure::Thread)?
@@ -240,7 +264,7 @@ impl<A: Replicable> Replicated<A> {
             let has_changed = |progress: &Progress| {
                 machine.core.is_recovered() || machine.core.term() != term || progress.has_ended
             };
-            if self.watch().wait_for(has_changed).await.is_ok_and(|progress| progress.has_ended) {
+            if self.progress().wait_for(has_changed).await.is_ok_and(|progress| progress.has_ended) {
                 return Err(WriteError::Stopped);
             }
         };
@@ -380,9 +404,31 @@ impl<A: Replicable> Replicated<A> {
         announced(&self.0.replica, &known)
     }
 
-    /// The role and the position of this member, now and when they change.
+    /// Waits until this member knows of another leader than `known`, and returns it. `None` means that there is an election.
+    ///
+    /// # Errors
+    /// When the replica has ended.
+    pub async fn leader_changed(&self, known: Option<MemberId>) -> Result<Option<Leader>, ReadError> {
+        while !self.has_ended() {
+            if self.0.replica.leader().map(|leader| leader.id) != known {
+                let leader = self.leader();
+                if leader.as_ref().map(|leader| leader.id) != known {
+                    return Ok(leader);
+                }
+            }
+            before(Instant::now() + LEADER_LOOK, std::future::pending::<()>()).await;
+        }
+        Err(ReadError::Stopped)
+    }
+
+    /// The role and the position of this member, now and when they change. A borrowed value holds up other watchers, but not the member.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Progress> {
+        self.0.machine.watchers.add(&self.0.machine.progress)
+    }
+
+    /// The same for the library, which borrows only for a moment.
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.0.machine.progress.subscribe()
     }
 
@@ -410,7 +456,7 @@ impl<A: Replicable> Replicated<A> {
     /// Waits until the replica has ended, by [`shutdown`](Self::shutdown) or because it cannot continue, and returns the reason.
     pub async fn ended(&self) -> Option<StopReason> {
         // The rest is short: a caller that gives up leaves no thread behind.
-        let _ = self.watch().wait_for(|progress| progress.has_ended).await;
+        let _ = self.progress().wait_for(|progress| progress.has_ended).await;
         let replica = self.0.replica.clone();
         blocking(move || replica.wait()).await.ok().flatten()
     }
@@ -422,7 +468,8 @@ impl<A: Replicable> Replicated<A> {
         let term = machine.core.term();
         if replica.is_primary() && self.has_other_voters() {
             replica.relinquish_primary();
-            let _ = self.watch().wait_for(|progress| machine.core.term() != term || progress.has_ended).await;
+            let _ =
+                self.progress().wait_for(|progress| machine.core.term() != term || progress.has_ended).await;
         }
     }
 

@@ -12,6 +12,7 @@ use super::alarm::AlarmTimer;
 use super::calls::Calls;
 use super::state::Typed;
 use super::turnstile::Turnstile;
+use super::watchers::Watchers;
 use super::{Progress, Replicable, WriteError};
 use crate::node::replicated::{
     Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Objects, Term,
@@ -55,6 +56,7 @@ pub(super) struct Machine<A: Replicable> {
     /// Ends the calls of a decree. Without it the execution thread does.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
+    pub(super) watchers: Watchers,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
     /// It is dropped last, so a test set can tell when the application has closed its store.
@@ -68,7 +70,6 @@ impl<A: Replicable> Machine<A> {
         create: Option<(Create<Typed<A>>, Objects)>,
         stream_memory: usize,
     ) -> Machine<A> {
-        let calls = Arc::new(Calls::default());
         let (create, objects) = create.unzip();
         let core =
             Core::new(Typed(application), create, stream_memory).with_objects(objects.unwrap_or_default());
@@ -80,13 +81,27 @@ impl<A: Replicable> Machine<A> {
             created: std::time::Instant::now(),
             numbered_slots: Semaphore::new(NUMBERED_SLOTS),
             replica: OnceLock::new(),
-            ends_calls: end_calls(&calls),
-            calls,
+            ends_calls: None,
+            calls: Arc::default(),
+            watchers: Watchers::default(),
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
             #[cfg(feature = "testing")]
             exists: Arc::default(),
         }
+    }
+
+    pub(super) fn ending_calls_on(self, runtime: Option<&Handle>) -> Machine<A> {
+        Machine { ends_calls: runtime.map(|runtime| end_calls(&self.calls, runtime)), ..self }
+    }
+
+    fn change_progress(&self, change: impl FnOnce(&mut Progress)) {
+        // Waking costs even without a watcher. One that comes later must still find the change.
+        self.progress.send_if_modified(|progress| {
+            change(progress);
+            self.progress.receiver_count() > 0
+        });
+        self.watchers.wake();
     }
 
     pub(super) fn close(&self) {
@@ -192,18 +207,15 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
     }
 
     fn applied(&mut self, decree: Decree) {
-        // Waking costs even without a watcher. One that comes later must still find this decree.
-        self.machine.progress.send_if_modified(|progress| {
-            progress.applied = decree;
-            self.machine.progress.receiver_count() > 0
-        });
+        self.machine.change_progress(|progress| progress.applied = decree);
     }
 }
 
-/// Starts a task that ends calls, if there is a runtime of tokio. Waking many tasks from there costs far less than from another
-/// thread.
-fn end_calls<T: Send + 'static>(calls: &Arc<Calls<Outcome<T>>>) -> Option<mpsc::UnboundedSender<Answers<T>>> {
-    let runtime = Handle::try_current().ok()?;
+/// Starts a task that ends calls. Waking many tasks from there costs far less than from another thread.
+fn end_calls<T: Send + 'static>(
+    calls: &Arc<Calls<Outcome<T>>>,
+    runtime: &Handle,
+) -> mpsc::UnboundedSender<Answers<T>> {
     let (sender, answers) = mpsc::unbounded_channel();
     let mut given = Given { answers, calls: Arc::clone(calls) };
     runtime.spawn(async move {
@@ -211,7 +223,7 @@ fn end_calls<T: Send + 'static>(calls: &Arc<Calls<Outcome<T>>>) -> Option<mpsc::
             given.calls.end(answers);
         }
     });
-    Some(sender)
+    sender
 }
 
 /// Answers for the task that ends calls. Those that are left when its runtime ends get there, too.
@@ -262,7 +274,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
         // A store or a copy may be ahead of the execution.
         let applied = applied.max(self.core.state().decree());
-        self.progress.send_modify(|progress| (progress.run, progress.applied) = (run, applied));
+        self.change_progress(|progress| (progress.run, progress.applied) = (run, applied));
         loaded.is_ok()
     }
 
@@ -344,19 +356,19 @@ impl<A: Replicable> StateMachine for Machine<A> {
         } else {
             self.end_term();
         }
-        self.progress.send_modify(|progress| progress.is_leader = is_primary);
+        self.change_progress(|progress| progress.is_leader = is_primary);
     }
 
     fn notify_primary_recovered(&self) {
         self.core.recovered();
-        self.progress.send_modify(|_| ());
+        self.change_progress(|_| ());
     }
 
     fn shut_down(&self, _: Refused) {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
         self.numbered_slots.close();
         self.alarm.iter().for_each(|alarm| alarm.end());
-        self.progress.send_modify(|progress| (progress.is_leader, progress.has_ended) = (false, true));
+        self.change_progress(|progress| (progress.is_leader, progress.has_ended) = (false, true));
         self.end_term();
     }
 }

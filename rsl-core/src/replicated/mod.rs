@@ -43,12 +43,13 @@
 //! | to | use |
 //! |---|---|
 //! | write at any member | [`Replicated::write_anywhere`] |
+//! | take the idempotency key of a web client | [`Replicated::write_with_key`] |
 //! | write many commands at once | [`Replicated::write_many`] |
 //! | get `save`, `load` and a digest from `serde` | [`json_state!`](crate::json_state) |
 //! | keep the state in a database | [`DiskApplication`] |
 //! | save checkpoints without a pause | [`Application::snapshot`] |
 //! | let something expire | [`Timed`], [`DiskApplication::alarm`] |
-//! | follow the applied commands | [`Replicated::follow`] |
+//! | follow the applied commands | [`Replicated::subscribe`] |
 //! | notice members whose states differ | [`StateDigest`] |
 //! | upgrade the service while it runs | [`Application::service_version`] |
 //!
@@ -59,8 +60,8 @@
 //! |---|---|
 //! | `start`, `start_on_disk` | the start continues, and the replica then ends. Until then its directory and its ports are in use |
 //! | `write`, `write_many`, `write_anywhere` | the commands may still be applied, once at most |
-//! | `write_once`, `write_once_anywhere` | the same, and nothing is repeated any more. A call with the same id tells the outcome |
-//! | `read`, `follow`, `ready`, `ended`, [`Stream::next`] | nothing has happened, and nothing is lost |
+//! | `write_once`, `write_once_anywhere`, `write_with_key` | the same, and nothing is repeated any more. A call with the same id or key tells the outcome |
+//! | `read`, `follow`, `ready`, `ended`, `leader_changed`, [`Stream::next`], [`Subscription::next`] | nothing has happened, and nothing is lost |
 //! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
 //! | `set_members`, `add_member` | the set continues with the change if it has committed the wish. Another call waits for that |
 //! | `promote_member`, `remove_member` | the change may still be made |
@@ -82,6 +83,7 @@ mod error;
 mod handle;
 #[doc(hidden)]
 pub mod json;
+mod keys;
 mod machine;
 mod many;
 mod named;
@@ -94,14 +96,16 @@ mod request;
 mod settings;
 mod state;
 mod stream;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod turnstile;
+mod watchers;
 
 pub use crate::replica::{BackupError, Snapshot};
 pub use application::{Application, StateDigest, Timed};
 pub use backups::{restore_backup, restore_backup_until, restore_backup_with_token};
-pub use batch::Batch;
+pub use batch::{Applying, Batch};
 pub use codec::Codec;
 pub use control::ReplicaControl;
 pub use error::{Advice, ChangeError, ReadError, WriteError};
@@ -114,3 +118,4 @@ pub use rsl_core_storage::tools::Until;
 pub use settings::{Member, Settings, SettingsError, StartFailure};
 pub use state::Replicable;
 pub use stream::{Applied, Stream, StreamError};
+pub use subscription::{Subscription, Update};

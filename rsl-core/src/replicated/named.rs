@@ -1,9 +1,10 @@
-//! Settings as pairs of a name and a text, as the bindings for other languages get them.
+//! Settings as pairs of a name and a text, as a configuration has them.
 
 use std::fmt::Display;
 use std::path::PathBuf;
 
 use super::{Member, Settings};
+use crate::node::replicated::KEY_COST;
 use crate::replica::ByteSize;
 use crate::settings::{check, letters, parse};
 use crate::types::MemberId;
@@ -11,7 +12,7 @@ use crate::types::MemberId;
 /// Those of the member. A test set chooses them itself.
 const OWN: [&str; 6] = ["directory", "store", "id", "members", "address", "client_address"];
 /// The others that are not in the table of settings.
-const MORE: [&str; 2] = ["read_timeout", "stream_memory"];
+const MORE: [&str; 4] = ["read_timeout", "stream_memory", "key_memory", "stop_host"];
 
 /// Settings by name. Of two with the same name the later one counts. Each error begins with the name as it was written.
 #[derive(Clone, Debug)]
@@ -145,11 +146,18 @@ impl Named {
     fn adjust(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
         let read_timeout = self.get("read_timeout", parse)?;
         let memory = self.get("stream_memory", parse::<ByteSize>)?;
+        let key_memory = self.get("key_memory", |text| match parse::<ByteSize>(text) {
+            Ok(size) if size.as_bytes() < KEY_COST => Err(format!("one key needs {KEY_COST} bytes")),
+            size => size.map(ByteSize::as_bytes).map_err(|error| error.to_string()),
+        })?;
+        let stops_host = self.get("stop_host", parse)?;
         let of_table: Vec<_> = self.of_table().cloned().collect();
         Ok(move |mut settings: Settings| {
             settings.read_timeout = read_timeout.unwrap_or(settings.read_timeout);
             settings.stream_memory = memory
                 .map_or(settings.stream_memory, |size| size.as_bytes().try_into().unwrap_or(usize::MAX));
+            settings.key_memory = key_memory.unwrap_or(settings.key_memory);
+            settings.stops_host = stops_host.unwrap_or(settings.stops_host);
             let of_table = of_table.clone();
             settings.setup(move |setup| {
                 of_table
@@ -221,6 +229,8 @@ mod tests {
             ("ElectionDelay", "00:00:03"),
             ("Read-Timeout", "soon"),
             ("StreamMemory", "-1"),
+            ("KeyMemory", "0"),
+            ("StopHost", "perhaps"),
             ("MEMBERS", "1@h"),
             ("Members", "2@h:4000"),
             ("Members", "h:4000"),

@@ -37,15 +37,15 @@ pub(super) struct Reads {
     replica: Replica,
     timeout: Duration,
     calls: Arc<Calls<Answer>>,
-    /// The numbers of reads for the task that asks. There is none without a runtime of tokio.
+    /// The numbers of reads for the task that asks. There is none without a runtime of tokio that always runs.
     begun: Option<mpsc::UnboundedSender<usize>>,
 }
 
 impl Reads {
     /// Reads fail `timeout` after they began.
-    pub(super) fn new(replica: Replica, timeout: Duration) -> Reads {
+    pub(super) fn new(replica: Replica, timeout: Duration, runtime: Option<Handle>) -> Reads {
         let calls = Arc::default();
-        let begun = Handle::try_current().ok().map(|runtime| {
+        let begun = runtime.map(|runtime| {
             let (sender, begun) = mpsc::unbounded_channel();
             let reads = Begun { begun, calls: Arc::clone(&calls) };
             runtime.spawn(reads.ask(replica.clone(), timeout, runtime.clone()));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::named::Named;
 use crate::replica::{ConfigBuilder, ConfigError, Setup, StartError};
 use crate::settings::forms::Address;
 use crate::types::{MemberId, MemberIdError, MemberSet, Node};
@@ -37,6 +38,9 @@ pub enum SettingsError {
     /// The own id is not among the members.
     #[error("member {0} is not among the members")]
     NotAMember(MemberId),
+    /// A named setting is missing, unknown or wrong. The text has its name as it was written.
+    #[error("{0}")]
+    Named(String),
 }
 
 /// Why a replica did not start.
@@ -151,6 +155,10 @@ pub struct Settings {
     adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
     pub(super) read_timeout: Duration,
     pub(super) stream_memory: usize,
+    pub(super) key_memory: u64,
+    pub(super) stops_host: bool,
+    /// The start runs on a runtime of the library, which is never idle.
+    pub(super) has_own_runtime: bool,
 }
 
 impl fmt::Debug for Settings {
@@ -179,6 +187,23 @@ impl Settings {
         Ok(Settings { members: Some(members.to_vec()), ..Settings::joining(directory, own.clone()) })
     }
 
+    /// Settings by name, as in C++ and C#: `directory`, `id`, and either `members` to found a set or `address` to join one. All names of
+    /// docs/SETTINGS.md count, and the environment overrides those. The founders wait for each other, unless a setting says otherwise.
+    ///
+    /// ```
+    /// # use rsl_core::replicated::Settings;
+    /// Settings::named([("directory", "data"), ("id", "1"), ("members", "1@127.0.0.1:4000"), ("election_delay", "3 s")]).unwrap();
+    /// ```
+    ///
+    /// # Errors
+    /// When one is missing, unknown or wrong.
+    pub fn named(
+        pairs: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Result<Settings, SettingsError> {
+        let pairs = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Named::new(pairs).and_then(|named| named.settings()).map_err(SettingsError::Named)
+    }
+
     /// A replica that waits until the leader adds it with [`add_member`](super::Replicated::add_member).
     pub fn joining(directory: impl Into<PathBuf>, own: Member) -> Settings {
         Settings {
@@ -188,6 +213,9 @@ impl Settings {
             adjust: Arc::new(|setup| setup),
             read_timeout: Duration::from_secs(30),
             stream_memory: 8 << 20,
+            key_memory: 512 << 20,
+            stops_host: false,
+            has_own_runtime: false,
         }
     }
 
@@ -220,7 +248,22 @@ impl Settings {
         self
     }
 
-    /// Sets how many bytes of the newest commands are kept for [`stream`](super::Replicated::stream). Default 8 MiB.
+    /// Sets how many bytes the set's [idempotency keys](super::Replicated::write_with_key) may take when this member writes one. There is
+    /// room for one key in each 256 bytes, and half of the bytes are for their answers. Default 512 MiB.
+    #[must_use]
+    pub const fn key_memory(mut self, bytes: u64) -> Settings {
+        self.key_memory = bytes;
+        self
+    }
+
+    /// Ends the process with the exit code 1 when the member ends by itself, so that its service manager starts it again.
+    #[must_use]
+    pub const fn stop_host(mut self, stops: bool) -> Settings {
+        self.stops_host = stops;
+        self
+    }
+
+    /// Sets how many bytes of the newest commands and answers are kept for [`stream`](super::Replicated::stream). Default 8 MiB.
     #[must_use]
     pub const fn stream_memory(mut self, bytes: usize) -> Settings {
         self.stream_memory = bytes;

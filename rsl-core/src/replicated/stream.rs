@@ -40,9 +40,10 @@ pub enum StreamError {
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
-    /// Where to look next, and the rest of the decree before.
+    /// Where to look next, and the rest of the decree before, which is `taken`.
     next: Position,
     ready: VecDeque<Applied<A::Command>>,
+    taken: Option<AppliedDecree>,
 }
 
 impl<A: Replicable> std::fmt::Debug for Stream<A> {
@@ -64,11 +65,20 @@ impl<A: Replicable> Stream<A> {
             let has_ended = self.progress.borrow_and_update().has_ended;
             let found = self.replicated.0.machine.core.recent().find(self.next);
             match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
-                Some(entry) => self.take(&entry),
+                Some(entry) => self.take(entry),
                 None if has_ended => return Err(StreamError::Stopped),
                 None => self.progress.changed().await.map_err(|_| StreamError::Stopped)?,
             }
         }
+    }
+
+    /// Like [`next`](Self::next), with the encoded answer.
+    pub(super) async fn next_with_answer(
+        &mut self,
+    ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
+        let applied = self.next().await?;
+        let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
+        Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
     /// Where another stream continues this one. It also passes what has no commands, so it stays within what a member keeps.
@@ -77,12 +87,12 @@ impl<A: Replicable> Stream<A> {
         self.ready.front().map_or(self.next, |applied| applied.position)
     }
 
-    fn take(&mut self, decree: &AppliedDecree) {
+    fn take(&mut self, decree: AppliedDecree) {
         let time = decree.time().system();
         for (position, command) in decree.commands(self.next) {
             self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
-        self.next = decree.next_position();
+        (self.next, self.taken) = (decree.next_position(), Some(decree));
     }
 }
 
@@ -91,7 +101,13 @@ impl<A: Replicable> Replicated<A> {
     /// of its last position. A member has [its newest commands](super::Settings::stream_memory) since it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
-        Stream { replicated: self.clone(), progress: self.watch(), next: from, ready: VecDeque::new() }
+        Stream {
+            replicated: self.clone(),
+            progress: self.progress(),
+            next: from,
+            ready: VecDeque::new(),
+            taken: None,
+        }
     }
 
     /// Like [`read`](Self::read), and returns the stream of all commands after the state that was read.

@@ -206,7 +206,7 @@ impl<A: Replicable> TestSet<A> {
     fn connected(&self) -> impl Iterator<Item = usize> + '_ {
         let is_connected = |member: &usize| 2 * self.cut_off[*member].read().len() < self.members.len();
         let runs = |member: &usize| {
-            self.running[*member].as_ref().is_some_and(|run| !run.watch().borrow().has_ended)
+            self.running[*member].as_ref().is_some_and(|run| !run.progress().borrow().has_ended)
         };
         (0..self.members.len()).filter(runs).filter(is_connected)
     }

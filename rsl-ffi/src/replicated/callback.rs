@@ -4,7 +4,11 @@ use std::cell::Cell;
 use std::ffi::{c_char, c_void};
 use std::io::{self, Read, Write};
 
-use crate::codes::{RSL_E_CALLBACK, RSL_E_IO, RSL_E_REENTRANT, rsl_status};
+use rsl_core::replicated::Applying;
+
+use super::application::microseconds;
+use super::rsl_applying;
+use crate::codes::{RSL_E_CALLBACK, RSL_E_IO, RSL_E_REENTRANT, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
 /// What the calling thread is in. The later ones allow less.
@@ -104,6 +108,20 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
         Ok(())
     });
     is_trusted.into()
+}
+
+/// Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_get_applying(applying: *mut rsl_applying) -> rsl_status {
+    guard!(caught, [applying = out_sized(applying)] {
+        let now = Applying::current().ok_or_else(|| Fail::new(RSL_E_STATE, "this thread applies no command"))?;
+        let (position, time_us) = (now.position.into(), microseconds(now.time));
+        applying.set(&rsl_applying { struct_size: 0, version: now.version, position, time_us });
+        Ok(())
+    })
 }
 
 /// Takes the bytes that a callback writes. It is valid until that returns, for one thread at a time.

@@ -52,7 +52,15 @@ impl Done {
             time_us: microseconds(applied.time),
         };
         let commands: Vec<_> = outcome.commands.iter().map(lend).collect();
+        let lend = |answer: &Option<Answer>| rsl_slice {
+            bytes: answer.as_ref().map_or(std::ptr::null(), |answer| answer.0.as_ptr()),
+            len: answer.as_ref().map_or(0, |answer| answer.0.len()),
+        };
+        let answers: Vec<_> = outcome.answers.iter().map(lend).collect();
         let outcome = rsl_outcome {
+            answers: answers.as_ptr(),
+            answer_count: answers.len(),
+            progress: outcome.progress.as_deref().map_or(std::ptr::null(), std::ptr::from_ref),
             code: outcome.code,
             is_not_executed: outcome.is_not_executed.into(),
             text: lent(&text),
@@ -185,6 +193,8 @@ pub(super) struct Outcome {
     pub(super) text: String,
     pub(super) answer: Answer,
     pub(super) commands: Vec<Applied<Command>>,
+    pub(super) answers: Vec<Option<Answer>>,
+    pub(super) progress: Option<Box<rsl_replica_progress>>,
     pub(super) position: rsl_position,
     pub(super) number: u64,
     pub(super) leader: Option<Box<Leader>>,
@@ -208,6 +218,12 @@ impl From<Answer> for Outcome {
     }
 }
 
+impl From<Vec<Answer>> for Outcome {
+    fn from(answers: Vec<Answer>) -> Outcome {
+        Outcome { answers: answers.into_iter().map(Some).collect(), ..Outcome::default() }
+    }
+}
+
 impl From<Position> for Outcome {
     fn from(position: Position) -> Outcome {
         Outcome { position: position.into(), ..Outcome::default() }
@@ -227,9 +243,10 @@ impl From<WriteError> for Outcome {
             WriteError::NotTaken => RSL_OUTCOME_NOT_TAKEN,
             WriteError::Busy => RSL_OUTCOME_BUSY,
             WriteError::Invalid(_) => RSL_OUTCOME_INVALID,
-            WriteError::TooEarly { .. } => RSL_OUTCOME_TOO_EARLY,
+            WriteError::TooEarly { .. } | WriteError::NoKeysYet => RSL_OUTCOME_TOO_EARLY,
             WriteError::Stopped => RSL_OUTCOME_STOPPED,
-            WriteError::Unknown(_) => RSL_OUTCOME_UNKNOWN,
+            WriteError::KeysFull => RSL_OUTCOME_KEYS_FULL,
+            WriteError::Unknown(_) | WriteError::KeyExpired => RSL_OUTCOME_UNKNOWN,
             WriteError::Outdated => RSL_OUTCOME_OUTDATED,
             WriteError::OtherCommand => RSL_OUTCOME_OTHER_COMMAND,
             WriteError::AnswerLost => RSL_OUTCOME_ANSWER_LOST,

@@ -1,12 +1,11 @@
-//! Writes, reads and the stream.
+//! Writes and reads, and the waits for the start and the end.
 
 use std::ffi::c_void;
 use std::io;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rsl_core::replica::StopReason;
-use rsl_core::replicated::{Position, Replicated, RequestId, WriteError, bindings};
+use rsl_core::replicated::{Replicated, RequestId, WriteError, bindings};
 
 use super::application::{Command, Foreign, SHORT};
 use super::callback::{Inside, Opaque};
@@ -18,8 +17,6 @@ use crate::guard::{self, Fail};
 
 /// The time limit of a write that names none.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The most commands of a stream in one outcome.
-const PORTION: usize = 1024;
 
 impl rsl_replica {
     /// Runs a call on the replica's thread.
@@ -36,7 +33,7 @@ impl rsl_replica {
 }
 
 /// Replicates a command, and completes with its answer when this member has applied it. Without flags it works at any member, waits
-/// through elections, and is applied once at most. With RSL_WRITE_ONCE it is also repeated while its outcome is unknown.
+/// through elections, and is applied once at most. With RSL_WRITE_ONCE or RSL_WRITE_KEY it is also repeated while its outcome is unknown.
 ///
 /// The library cannot tell whether the application can read the command. One that apply fails at ends every member.
 ///
@@ -52,8 +49,10 @@ pub unsafe extern "C" fn rsl_replica_write(
     guard!(caught, [replica = borrow(replica), write = sized(write)] {
         // SAFETY: as the caller promises.
         let bytes = unsafe { guard::items(write.bytes, write.len) }.map_err(|fail| fail.about("bytes"))?;
-        if write.flags & !(RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER) != 0 {
+        if write.flags & !(RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER | RSL_WRITE_KEY) != 0 {
             return Err(Fail::argument("flags: has an unknown one"));
+        } else if write.flags & RSL_WRITE_KEY != 0 && write.flags != RSL_WRITE_KEY {
+            return Err(Fail::argument("flags: a write with a key has no number, and works at any member"));
         }
         let (done, (member, caller)) = (Done::new(done, ctx)?, replica.running(Inside::State)?);
         let id = (write.flags & RSL_WRITE_ONCE != 0).then_some(RequestId { client: write.client, number: write.number });
@@ -62,8 +61,19 @@ pub unsafe extern "C" fn rsl_replica_write(
         // What is too large is not even copied. For a short command the question would cost more than the copy.
         let fits = bytes.len() <= SHORT || bytes.len() as u64 <= bindings::longest_command(&member);
         let command = fits.then(|| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
+        if write.flags == RSL_WRITE_KEY {
+            // SAFETY: as the caller promises.
+            let key = unsafe { guard::items(write.key.bytes, write.key.len) }.map_err(|fail| fail.about("key"))?;
+            let key = bindings::key(&member, key, Duration::from_millis(write.retention_ms));
+            let call = move || async move {
+                let Some(command) = &command else { return too_large().into() };
+                async { bindings::write_with_key(&member, key?, command, timeout).await }.await.into()
+            };
+            caller.begin(call, done);
+            return Ok(());
+        }
         let call = move || async move {
-            let Some(command) = &command else { return WriteError::Invalid(io::Error::other("it is too large")).into() };
+            let Some(command) = &command else { return too_large().into() };
             match (id, is_at_leader) {
                 (None, false) => member.write_anywhere(command, timeout).await,
                 (Some(id), false) => member.write_once_anywhere(id, command, timeout).await,
@@ -78,8 +88,43 @@ pub unsafe extern "C" fn rsl_replica_write(
     })
 }
 
+fn too_large() -> WriteError {
+    WriteError::Invalid(io::Error::other("it is too large"))
+}
+
+/// Replicates commands in this order at less cost, and completes with their answers. Only a leader takes them, and there is no time
+/// limit. They are no transaction: after RSL_OUTCOME_UNKNOWN any number of the first ones may be applied. required_version is the
+/// highest that one of them needs. Since ABI 1.16.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_write_many(
+    replica: *const rsl_replica,
+    commands: *const rsl_slice,
+    count: usize,
+    required_version: u32,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        let (done, (member, caller)) = (Done::new(done, ctx)?, replica.running(Inside::State)?);
+        let longest = bindings::longest_command(&member);
+        let copy = |command: &rsl_slice| {
+            // SAFETY: as the caller promises.
+            let bytes = unsafe { guard::items(command.bytes, command.len) }?;
+            Ok((bytes.len() as u64 <= longest).then(|| Command { bytes: bytes.into(), required_version }))
+        };
+        // SAFETY: as the caller promises.
+        let commands = unsafe { guard::items(commands, count) }.and_then(|all| all.iter().map(copy).collect());
+        let commands: Option<Vec<Command>> = commands.map_err(|fail: Fail| fail.about("commands"))?;
+        caller.begin(async move || async { member.write_many(&commands.ok_or_else(too_large)?).await }.await.into(), done);
+        Ok(())
+    })
+}
+
 /// Lends a state to a callback that reads it.
-fn lend(
+pub(super) fn lend(
     read: unsafe extern "C" fn(*mut c_void, *const c_void),
     ctx: Opaque,
     foreign: &Foreign,
@@ -124,35 +169,6 @@ pub unsafe extern "C" fn rsl_replica_read_local(
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let (member, _) = replica.running(Inside::Completion)?;
         member.read_local(|foreign| lend(read, Opaque::new(ctx), foreign)).map_err(super::replica::failed)
-    })
-}
-
-/// Completes with the next applied commands from a position on, and the position after them. After timeout_ms without a command it
-/// completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory.
-///
-/// # Safety
-/// Pointers as the rules of the header say.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn rsl_replica_next(
-    replica: *const rsl_replica,
-    from: *const rsl_position,
-    timeout_ms: u32,
-    done: rsl_done_fn,
-    ctx: *mut c_void,
-) -> rsl_status {
-    guard!(caught, [replica = borrow(replica), from = borrow(from)] {
-        let (from, timeout) = (Position::from(*from), Duration::from_millis(timeout_ms.into()));
-        replica.spawn((done, ctx), async move |member| {
-            let (mut stream, mut commands) = (member.stream(from), Vec::new());
-            commands.extend(tokio::time::timeout(timeout, stream.next()).await.ok().transpose()?);
-            // A failure here comes again with the next call.
-            while (1..PORTION).contains(&commands.len())
-                && let Poll::Ready(Ok(more)) = std::pin::pin!(stream.next()).poll(&mut Context::from_waker(Waker::noop()))
-            {
-                commands.push(more);
-            }
-            Ok::<_, Outcome>(Outcome { commands, position: stream.position().into(), ..Outcome::default() })
-        })
     })
 }
 

@@ -7,7 +7,8 @@
 //! | `application.rs` | the application's table as a state |
 //! | `caller.rs` | the thread that completes calls, and their outcomes |
 //! | `replica.rs` | a replica: its start, its end, and what it is asked |
-//! | `calls.rs` | writes, reads and the stream |
+//! | `calls.rs` | writes and reads |
+//! | `watching.rs` | the stream, and the waits for another leader or more progress |
 //! | `administration.rs` | changes of the members, checkpoints and backups |
 //! | `test_set.rs` | a whole set inside one test |
 //! | `logs.rs` | the log of each replica |
@@ -21,6 +22,7 @@ pub(crate) mod logs;
 mod replica;
 mod test_set;
 mod types;
+mod watching;
 
 pub use administration::*;
 pub use callback::*;
@@ -28,3 +30,4 @@ pub use calls::*;
 pub use replica::*;
 pub use test_set::*;
 pub use types::*;
+pub use watching::*;

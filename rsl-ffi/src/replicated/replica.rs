@@ -194,15 +194,8 @@ pub unsafe extern "C" fn rsl_replica_get_progress(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), progress = out_sized(progress)] {
         let (member, _) = replica.running(Inside::State)?;
-        let now = *member.watch().borrow();
-        progress.set(&rsl_replica_progress {
-            struct_size: 0,
-            version: member.version(),
-            is_leader: member.is_leader().into(),
-            has_ended: now.has_ended.into(),
-            applied: now.applied.0,
-            run: now.run,
-        });
+        let now = *bindings::progress(&member).borrow();
+        progress.set(&super::watching::progress_of(&member, now));
         Ok(())
     })
 }

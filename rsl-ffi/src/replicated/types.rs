@@ -20,9 +20,9 @@ pub const RSL_OUTCOME_NOT_LEADER: i32 = 1;
 pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
 /// Too many requests wait.
 pub const RSL_OUTCOME_BUSY: i32 = 3;
-/// The command is too large, or an operator has had it skipped.
+/// The command is too large, its key or retention is invalid, or an operator has had it skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
-/// The command needs a version that not all members have yet.
+/// The command needs a version, or its key a release, that not all members have yet.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
@@ -40,13 +40,17 @@ pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
 pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
-/// The client has used the number of this request for another command. Since ABI 1.15.
+/// The number or the key of this request was used for another command. Since ABI 1.15.
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
+/// The set has no room for another idempotency key until earlier ones end. Since ABI 1.16.
+pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
 
 /// Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;
 /// Flag of a write: only a leader takes it, and it has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
+/// Flag of a write, without any other: the command is applied once within the retention of its key. Since ABI 1.16.
+pub const RSL_WRITE_KEY: u32 = 4;
 
 /// A second state may be made, loaded and destroyed to prove a checkpoint. Without snapshot, no command is applied meanwhile.
 pub const RSL_STATES_MAY_SHARE: u64 = 1;
@@ -103,7 +107,31 @@ pub struct rsl_command {
     pub len: usize,
     /// Its place in the history.
     pub position: rsl_position,
-    /// The time of its batch, in microseconds since 1970. It is 0 for an application that keeps no time.
+    /// The time of its batch, in microseconds since 1970. It advances with each command only for an application that keeps time.
+    pub time_us: u64,
+}
+
+/// Some bytes.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_slice {
+    /// The first one.
+    pub bytes: *const u8,
+    /// Their number.
+    pub len: usize,
+}
+
+/// What all members know about a command while they apply it.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_applying {
+    /// sizeof(rsl_applying).
+    pub struct_size: u32,
+    /// The version of the set.
+    pub version: u32,
+    /// The place of the command in the history.
+    pub position: rsl_position,
+    /// The time of its batch, as in rsl_command.
     pub time_us: u64,
 }
 
@@ -213,6 +241,10 @@ pub struct rsl_write {
     pub timeout_ms: u32,
     /// The version of the set that the command needs.
     pub required_version: u32,
+    /// With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
+    pub key: rsl_slice,
+    /// With RSL_WRITE_KEY: for how long a repeat gets the first answer. Since ABI 1.16.
+    pub retention_ms: u64,
 }
 
 /// How a call has ended. No text is NULL.
@@ -237,10 +269,16 @@ pub struct rsl_outcome {
     pub position: rsl_position,
     /// With RSL_OUTCOME_FORGOTTEN: the number to exceed.
     pub number: u64,
-    /// After a failed write: the member that leads, or an empty text.
+    /// After a failed write or a change of the leader: the member that leads, or an empty text.
     pub leader: *const c_char,
     /// Where clients reach that member, or an empty text.
     pub leader_address: *const c_char,
+    /// The answers to many writes, or to the commands of a stream. One that has no encoded form has NULL for its bytes. Since ABI 1.16.
+    pub answers: *const rsl_slice,
+    /// Their number.
+    pub answer_count: usize,
+    /// Of rsl_replica_progress_changed, and otherwise NULL. Since ABI 1.16.
+    pub progress: *const rsl_replica_progress,
 }
 
 /// What a replica does.
@@ -318,6 +356,8 @@ pub type rsl_draw_fn = Option<
 unsafe impl Sized32 for rsl_application {}
 // SAFETY: as above.
 unsafe impl Sized32 for rsl_write {}
+// SAFETY: as above.
+unsafe impl Sized32 for rsl_applying {}
 // SAFETY: as above.
 unsafe impl Sized32 for rsl_replica_progress {}
 // SAFETY: as above.

@@ -5,23 +5,30 @@ using Microsoft.Extensions.Hosting;
 
 namespace Rsl;
 
-internal sealed class HostedMember<TState>(Replica<TState> replica, ReplicatedSettings settings)
+internal sealed class HostedMember<TState>(Replica<TState> replica, ReplicatedSettings settings, IHostApplicationLifetime? hostToStop)
     : IHostedLifecycleService, IHealthCheck, IAsyncDisposable, IDisposable
 {
+    /// <summary>The host waits this long for the member before it starts its web server, which has to answer the liveness probe.</summary>
+    private static readonly TimeSpan HeadStart = TimeSpan.FromSeconds(1);
+
     private Task? start;
 
     internal Replica<TState> Replica => replica;
 
     // The earliest step and the latest, so that the member runs for as long as other services and requests do.
-    public Task StartingAsync(CancellationToken cancellationToken) => start ??= replica.StartAsync(settings, cancellationToken);
+    public async Task StartingAsync(CancellationToken cancellationToken)
+    {
+        start ??= Start(cancellationToken);
+        await await Task.WhenAny(start, Task.Delay(HeadStart, CancellationToken.None)).ConfigureAwait(false);
+    }
 
     // Slow requests may have used up the time of the token, and the handover is due all the same.
     public Task StoppedAsync(CancellationToken cancellationToken) => replica.StopAsync();
 
     // Whoever runs hosted services without a host skips the step above.
-    public Task StartAsync(CancellationToken cancellationToken) => StartingAsync(cancellationToken);
+    public Task StartAsync(CancellationToken cancellationToken) => start is null ? start = Start(cancellationToken) : Task.CompletedTask;
 
-    public Task StartedAsync(CancellationToken cancellationToken) => Task.CompletedTask;
+    public Task StartedAsync(CancellationToken cancellationToken) => start ?? Task.CompletedTask;
 
     public Task StoppingAsync(CancellationToken cancellationToken) => Task.CompletedTask;
 
@@ -39,4 +46,22 @@ internal sealed class HostedMember<TState>(Replica<TState> replica, ReplicatedSe
     public ValueTask DisposeAsync() => replica.DisposeAsync();
 
     public void Dispose() => replica.Dispose();
+
+    private async Task Start(CancellationToken token)
+    {
+        await replica.StartAsync(settings, token).ConfigureAwait(false);
+        if (hostToStop is not null)
+        {
+            _ = replica.EndedAsync(CancellationToken.None).ContinueWith(StopHost, TaskScheduler.Default);
+        }
+    }
+
+    private void StopHost(Task ended)
+    {
+        if (ended.Exception is not null && replica.Fault is not null)
+        {
+            Environment.ExitCode = 1;
+            hostToStop?.StopApplication();
+        }
+    }
 }

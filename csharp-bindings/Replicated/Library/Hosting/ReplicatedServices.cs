@@ -1,5 +1,6 @@
 // Adds a member to the services of a host.
 
+using System.Diagnostics.CodeAnalysis;
 using System.Diagnostics.Metrics;
 using Microsoft.Extensions.Configuration;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
@@ -13,14 +14,20 @@ namespace Microsoft.Extensions.DependencyInjection;
 
 /// <summary>
 /// Adds an <see cref="IReplicated{TState}"/> with a log, metrics, and a health check that has the tag "rsl". The member starts before
-/// the hosted services and the web server, and hands over and stops after them.
+/// the hosted services and the web server, and hands over and stops after them. They start beside a long load, and their calls wait for it.
 /// </summary>
 public static class ReplicatedServices
 {
-    /// <summary>Adds a member with a state in memory. <see cref="ReplicatedSettings.From(IConfiguration, IConfigurationRoot)"/> reads the configuration.</summary>
-    public static IServiceCollection AddReplicated<TState>(this IServiceCollection services, IConfiguration configuration)
-        where TState : class, IReplicatedState, new() =>
-        Add<TState>(services, configuration, static (_, settings) => Application.InMemory(static () => new TState(), settings, isSeparate: true));
+    /// <summary>
+    /// Adds a member with a state in memory. The container builds a state that has no constructor without parameters.
+    /// <see cref="ReplicatedSettings.From(IConfiguration, IConfigurationRoot)"/> reads the configuration.
+    /// </summary>
+    public static IServiceCollection AddReplicated<[DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] TState>(
+        this IServiceCollection services, IConfiguration configuration)
+        where TState : class, IReplicatedState =>
+        typeof(TState).GetConstructor([]) is null
+            ? services.AddReplicated(configuration, static provider => ActivatorUtilities.CreateInstance<TState>(provider))
+            : Add<TState>(services, configuration, static (_, settings) => Application.InMemory(Activator.CreateInstance<TState>, settings, isSeparate: true));
 
     /// <summary>Adds a member whose state in memory comes from a factory, which must make a new and empty one each time.</summary>
     public static IServiceCollection AddReplicated<TState>(
@@ -62,7 +69,15 @@ public static class ReplicatedServices
         {
             ReplicatedSettings settings = ReplicatedSettings.From(configuration, RootOf(configuration, provider));
             (settings.LoggerFactory, settings.MeterFactory) = (provider.GetService<ILoggerFactory>(), provider.GetService<IMeterFactory>());
-            return new HostedMember<TState>(new(application(provider, settings)), settings);
+            // The library would end the process at once, and a host stops in order. It still checks any other value.
+            var host = settings["StopHost"]?.Trim().ToUpperInvariant() is "TRUE" or "ON" or "YES" or "1"
+                ? provider.GetService<IHostApplicationLifetime>()
+                : null;
+            if (host is not null)
+            {
+                settings["StopHost"] = null;
+            }
+            return new HostedMember<TState>(new(application(provider, settings)), settings, host);
         });
         services.AddSingleton<IReplicated<TState>>(static provider => provider.GetRequiredService<HostedMember<TState>>().Replica);
         services.AddSingleton<IHostedService>(static provider => provider.GetRequiredService<HostedMember<TState>>());

@@ -91,8 +91,11 @@ internal sealed class Reader<TState, T>(Func<TState, T> read) : IReader
     private T? value;
     private ExceptionDispatchInfo? thrown;
 
+    internal bool HasRead { get; private set; }
+
     public void Read(object state)
     {
+        HasRead = true;
         try
         {
             value = read((TState)state);

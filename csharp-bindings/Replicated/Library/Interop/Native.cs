@@ -9,10 +9,10 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 15;
+    internal const uint AbiMajor = 1, AbiMinor = 16;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
-    internal const uint WriteOnce = 1, WriteAtLeader = 2;
+    internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4;
 
     private const string Library = "rsl";
     private const StringMarshalling Utf8 = StringMarshalling.Utf8;
@@ -57,6 +57,22 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_write(ReplicaHandle replica, in Write write, nint done, nint ctx);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_write_many(
+        ReplicaHandle replica, ReadOnlySpan<Slice> commands, nuint count, uint requiredVersion, nint done, nint ctx);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_subscribe(ReplicaHandle replica, Position* from, uint timeoutMs, nint read, nint done, nint ctx);
+
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_replica_leader_changed(ReplicaHandle replica, string known, nint done, nint ctx);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_progress_changed(ReplicaHandle replica, in Progress known, nint done, nint ctx);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_get_applying(ref Applying applying);
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_read(ReplicaHandle replica, nint read, nint done, nint ctx);
@@ -146,6 +162,22 @@ internal static unsafe partial class Native
     }
 
     [StructLayout(LayoutKind.Sequential)]
+    internal struct Slice
+    {
+        internal byte* Bytes;
+        internal nuint Length;
+    }
+
+    [StructLayout(LayoutKind.Sequential)]
+    internal struct Applying
+    {
+        internal uint Size;
+        internal uint Version;
+        internal Position Position;
+        internal ulong Time;
+    }
+
+    [StructLayout(LayoutKind.Sequential)]
     internal struct Note
     {
         internal uint Key;
@@ -214,6 +246,8 @@ internal static unsafe partial class Native
         internal ulong Number;
         internal uint TimeoutMs;
         internal uint RequiredVersion;
+        internal Slice Key;
+        internal ulong RetentionMs;
     }
 
     [StructLayout(LayoutKind.Sequential)]
@@ -230,6 +264,9 @@ internal static unsafe partial class Native
         internal ulong Number;
         internal byte* Leader;
         internal byte* LeaderAddress;
+        internal Slice* Answers;
+        internal nuint AnswerCount;
+        internal Progress* Progress;
     }
 
     [StructLayout(LayoutKind.Sequential)]

@@ -31,6 +31,10 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
     internal static ValueTask<TAnswer> Start(Replica replica, TCommand command, in WriteOptions options, CancellationToken token)
     {
         Native.Write write = Describe(options);
+        if (replica.Starting is Task start)
+        {
+            return new(Later.Write<TCommand, TAnswer>(start, replica, command, options, token));
+        }
         if (Spares.TryDequeue(out WriteCall<TCommand, TAnswer>? call))
         {
             Interlocked.Decrement(ref spareCount);
@@ -39,7 +43,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         (call.replica, call.isSettled, call.isTaken, call.holders) = (replica, false, false, 2);
         call.began = replica.Meters?.TimesWrites == true ? Stopwatch.GetTimestamp() : 0;
         ValueTask<TAnswer> answer = new(call, call.source.Version);
-        call.Begin(replica, command, write, token);
+        call.Begin(replica, command, write, options.Key.GetValueOrDefault().Bytes.Span, token);
         return answer;
     }
 
@@ -94,7 +98,9 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         return new()
         {
             Size = (uint)sizeof(Native.Write),
-            Flags = (options.Id is null ? 0 : Native.WriteOnce) | (options.AtLeader ? Native.WriteAtLeader : 0),
+            Flags = (options.Id is null ? 0 : Native.WriteOnce) | (options.AtLeader ? Native.WriteAtLeader : 0)
+                | (options.Key is null ? 0 : Native.WriteKey),
+            RetentionMs = (ulong)Math.Max(Math.Ceiling(options.Key?.Retention.TotalMilliseconds ?? 0), 0),
             Client = options.Id?.Client ?? 0,
             Number = options.Id?.Number ?? 0,
             // To the library, 0 means its usual limit.
@@ -104,7 +110,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         };
     }
 
-    private void Begin(Replica at, TCommand command, Native.Write write, CancellationToken token)
+    private void Begin(Replica at, TCommand command, Native.Write write, ReadOnlySpan<byte> key, CancellationToken token)
     {
         ArrayBufferWriter<byte> buffer = Marshalling.RentBuffer();
         nint context = 0;
@@ -119,8 +125,9 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
             registration = token.UnsafeRegister(
                 static (call, token) => ((WriteCall<TCommand, TAnswer>)call!).Settle(default, new WriteCanceledException(false, token)), this);
             context = Marshalling.Keep(this);
-            fixed (byte* bytes = buffer.WrittenSpan)
+            fixed (byte* bytes = buffer.WrittenSpan, keyBytes = key)
             {
+                write.Key = new() { Bytes = keyBytes, Length = (nuint)key.Length };
                 write.Bytes = bytes;
                 write.Length = (nuint)buffer.WrittenCount;
                 Errors.Check(Native.rsl_replica_write(handle, in write, DoneCallback, context));
@@ -183,5 +190,19 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
             Interlocked.Increment(ref spareCount);
             Spares.Enqueue(this);
         }
+    }
+}
+
+/// <summary>A write that comes while a host still starts its member. It is apart because unsafe code cannot await.</summary>
+file static class Later
+{
+    internal static async Task<TAnswer> Write<TCommand, TAnswer>(
+        Task start, Replica replica, TCommand command, WriteOptions options, CancellationToken token)
+    {
+        options = options with { Key = options.Key is IdempotencyKey key ? key with { Bytes = key.Bytes.ToArray() } : null };
+        await start.WaitAsync(options.Timeout ?? TimeSpan.FromSeconds(30), token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        return token.IsCancellationRequested ? throw new WriteCanceledException(isNotExecuted: true, token)
+            : !start.IsCompleted ? throw Errors.OfWrite(Failure.NotTaken, isNotExecuted: true, "The member still loads its state.")
+            : await WriteCall<TCommand, TAnswer>.Start(replica, command, options, token).ConfigureAwait(false);
     }
 }

@@ -1,6 +1,7 @@
-// A replicated key-value service over HTTP. Every member takes writes and reads.
+// A replicated key-value service over HTTP. Every member takes writes and reads, and streams the changes.
 
-using System.Text.Json;
+using System.Net.ServerSentEvents;
+using Microsoft.AspNetCore.Mvc;
 using Rsl;
 
 var builder = WebApplication.CreateBuilder(args);
@@ -8,51 +9,50 @@ builder.Services.AddReplicated<Store>(builder.Configuration.GetSection("Rsl"));
 var app = builder.Build();
 var store = app.Services.GetRequiredService<IReplicated<Store>>();
 
-// 503 tells a client that a repeat is harmless, and 504 that its write may have been applied.
+// 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied.
 app.UseExceptionHandler(new ExceptionHandlerOptions
 {
-    StatusCodeSelector = error => error is ReplicatedException failed ? (failed.IsNotExecuted ? 503 : 504) : 500,
+    StatusCodeSelector = error => (error as ReplicatedException)?.Advice switch { Advice.Retry => 503, Advice.Refused => 422, Advice.Unknown => 504, _ => 500 },
     ExceptionHandler = _ => Task.CompletedTask,
 });
-
-app.MapHealthChecks("/health");
+app.MapReplicated();
 
 app.MapGet("/keys/{key}", async (string key, CancellationToken token) =>
     await store.ReadAsync(state => state.Get(key), token) is string value ? Results.Text(value) : Results.NotFound());
 
-app.MapPut("/keys/{key}", async (string key, Stream body, CancellationToken token) =>
-{
-    using var reader = new StreamReader(body);
-    bool existed = await store.WriteAsync(new Change(key, await reader.ReadToEndAsync(token)), token);
-    return existed ? Results.NoContent() : Results.Created();
-});
+app.MapPut("/keys/{key}", async (string key, Stream body, [FromHeader(Name = "Idempotency-Key")] string? once, CancellationToken token) =>
+    await Write(new(key, await new StreamReader(body).ReadToEndAsync(token)), once, token) ? Results.NoContent() : Results.Created());
 
-app.MapDelete("/keys/{key}", async (string key, CancellationToken token) =>
-    await store.WriteAsync(new Change(key, null), token) ? Results.NoContent() : Results.NotFound());
+app.MapDelete("/keys/{key}", async (string key, [FromHeader(Name = "Idempotency-Key")] string? once, CancellationToken token) =>
+    await Write(new(key, null), once, token) ? Results.NoContent() : Results.NotFound());
+
+// A client that reconnects, to any member, continues after its last event. If that is too old, it gets the whole state first.
+app.MapGet("/changes", ([FromHeader(Name = "Last-Event-ID")] Position? last, CancellationToken token) => TypedResults.ServerSentEvents(
+    store.SubscribeAsync((Store state) => new Dictionary<string, string>(state.Data), last, token)
+        .Select(update => update.HasState
+            ? new SseItem<object?>(update.State, "state") { EventId = $"{update.Next}" }
+            : new SseItem<object?>(update.Applied.Command, "change") { EventId = $"{update.Next}" })));
 
 app.Run();
+
+ValueTask<bool> Write(Change change, string? once, CancellationToken token) =>
+    once is null ? store.WriteAsync(change, token) : store.WriteWithKeyAsync(once, TimeSpan.FromHours(1), change, token);
 
 /// <summary>Sets a key, or removes it if the value is null.</summary>
 sealed record Change(string Key, string? Value);
 
 /// <summary>The keys. The answer to a change says whether its key existed.</summary>
-sealed class Store : IReplicatedState<Change, bool>
+sealed class Store : JsonState<Dictionary<string, string>>, IReplicatedState<Change, bool>
 {
-    private Dictionary<string, string> values = [];
-
-    public string? Get(string key) => values.GetValueOrDefault(key);
+    public string? Get(string key) => Data.GetValueOrDefault(key);
 
     public bool Apply(Change command)
     {
-        bool existed = values.Remove(command.Key);
+        bool existed = Data.Remove(command.Key);
         if (command.Value is not null)
         {
-            values[command.Key] = command.Value;
+            Data[command.Key] = command.Value;
         }
         return existed;
     }
-
-    public void Save(Stream stream) => JsonSerializer.Serialize(stream, values);
-
-    public void Load(Stream stream) => values = JsonSerializer.Deserialize<Dictionary<string, string>>(stream)!;
 }

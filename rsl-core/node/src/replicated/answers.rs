@@ -7,17 +7,33 @@ use rsl_core_protocol::wire::checksum;
 use super::{Answer, Position};
 use crate::shared::Applied;
 
-/// The buffer is given back after a longer answer.
-const KEPT_BYTES: usize = 1 << 20;
-
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    /// The last answer.
-    bytes: Vec<u8>,
+    /// Those of the present batch. A stream gets them afterwards.
+    batch: Encoded,
     /// The index of each applied command in the present batch, with the checksum of its answer.
     checksums: Vec<(u32, u64)>,
     /// The application's encoder has panicked. One that never repeats an answer may never have had a working one.
     is_broken: bool,
+}
+
+/// The encoded answers of one batch.
+#[derive(Debug, Default)]
+pub(super) struct Encoded {
+    bytes: Vec<u8>,
+    /// The index of each command whose answer has an encoded form, and where that ends.
+    ends: Vec<(u32, usize)>,
+}
+
+impl Encoded {
+    pub(super) fn get(&self, index: u32) -> Option<&[u8]> {
+        let place = self.ends.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        Some(&self.bytes[place.checked_sub(1).map_or(0, |before| self.ends[before].1)..self.ends[place].1])
+    }
+
+    pub(super) const fn size(&self) -> usize {
+        self.bytes.capacity() + self.ends.capacity() * size_of::<(u32, usize)>()
+    }
 }
 
 impl Answers {
@@ -26,16 +42,26 @@ impl Answers {
         if self.is_broken {
             return Err("its encoder has panicked".to_owned());
         }
-        self.bytes.clear();
-        let Ok(encoded) = catch_unwind(AssertUnwindSafe(|| answer.encode(&mut self.bytes))) else {
+        let Encoded { bytes, ends } = &mut self.batch;
+        let begin = ends.last().map_or(0, |(_, end)| *end);
+        // An encoder that has failed may have left a part.
+        bytes.truncate(begin);
+        let Ok(encoded) = catch_unwind(AssertUnwindSafe(|| answer.encode(bytes))) else {
             tracing::warn!(
                 "the encoder of the answers has panicked, so they are neither compared nor repeated any more"
             );
             self.is_broken = true;
             return Err("its encoder has panicked".to_owned());
         };
-        self.checksums.push((index, if encoded.is_ok() { checksum(&self.bytes) } else { 0 }));
-        encoded.map(|()| &self.bytes[..]).map_err(|error| error.to_string())
+        self.checksums.push((index, if encoded.is_ok() { checksum(&bytes[begin..]) } else { 0 }));
+        encoded.map_err(|error| error.to_string())?;
+        ends.push((index, bytes.len()));
+        Ok(&bytes[begin..])
+    }
+
+    /// Ends a batch.
+    pub(super) fn take(&mut self) -> Encoded {
+        std::mem::take(&mut self.batch)
     }
 
     /// Adds the batch of `applied.decree` to what the members compare.
@@ -49,8 +75,5 @@ impl Answers {
             applied.trail.add(Position { decree: applied.decree, index }, (mixed >> 32) as u32);
         }
         applied.lacks_answers = self.is_broken;
-        if self.bytes.capacity() > KEPT_BYTES {
-            self.bytes = Vec::new();
-        }
     }
 }

@@ -8,7 +8,7 @@ use rsl_core_storage::StoredPosition;
 use super::answers::Answers;
 use super::clients::{Clients, Known};
 use super::notes::{Notebook, Notes};
-use super::request::{Kind, Request, Time};
+use super::request::{Key, Kind, Request, Time};
 use super::{Answer, Position, RequestId, Rules};
 
 /// What has become of a request.
@@ -16,7 +16,7 @@ use super::{Answer, Position, RequestId, Rules};
 pub enum Done<Answer> {
     /// The application has applied its command.
     Applied(Answer),
-    /// A numbered one is not applied.
+    /// One with a number or a key is not applied.
     Repeated(Result<Answer, NoAnswer>),
     /// It wants a checkpoint after its decree.
     Checkpoint,
@@ -26,15 +26,19 @@ pub enum Done<Answer> {
     Skipped,
 }
 
-/// Why a numbered request is neither applied nor answered.
+/// Why a request with a number or a key is neither applied nor answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
     /// A later request of its client was executed.
     Outdated,
     /// It was executed or skipped before, and its answer cannot be repeated.
     Lost,
-    /// Its number belongs to another command.
+    /// Its number or key belongs to another command.
     OtherCommand,
+    /// Its key is new, and there is no room for it.
+    KeysFull,
+    /// It is older than the retention of its key, so it may have been executed and forgotten.
+    KeyExpired,
     /// It may have been executed before its client was forgotten.
     Forgotten {
         /// The highest number that the client may have used.
@@ -94,13 +98,16 @@ impl<T: Answer> Batch<'_, T> {
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
             let at = Position { decree: self.vote.decree(), index };
             let id = match request.kind {
-                Kind::Numbered(id) | Kind::Checked(id) => Some((id, (self.fingerprint)(request.command))),
+                Kind::Numbered(id) | Kind::Checked(id) => {
+                    Some(Once::Numbered((id, (self.fingerprint)(request.command))))
+                }
+                Kind::Keyed(key) => Some(Once::Keyed((key, (self.fingerprint)(request.command)))),
                 _ => None,
             };
             let done = match request.kind {
                 Kind::Checkpoint => Done::Checkpoint,
                 kind if !kind.has_command() => Done::Alarm,
-                kind if let Some(answer) = id.and_then(|id| self.repeat(id, kind)) => Done::Repeated(answer),
+                _ if let Some(answer) = id.and_then(|id| self.repeat(id, &request)) => Done::Repeated(answer),
                 _ if skipped.contains(&at) => {
                     tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
                     // Otherwise its client would repeat it.
@@ -124,15 +131,23 @@ impl<T: Answer> Batch<'_, T> {
     }
 
     /// The answer to a request that must not be applied.
-    fn repeat(&mut self, (id, fingerprint): Numbered, kind: Kind) -> Option<Result<T, NoAnswer>> {
+    fn repeat(&mut self, once: Once, request: &Request<'_>) -> Option<Result<T, NoAnswer>> {
+        let (id, fingerprint) = match once {
+            Once::Numbered(numbered) => numbered,
+            Once::Keyed(key) => {
+                let clients = self.clients.read();
+                let found = clients.keys.find(key, request.time.unwrap_or_default(), self.time)?;
+                return Some(found.and_then(|answer| T::decode(answer).map_err(|_| NoAnswer::Lost)));
+            }
+        };
         let mut clients = self.clients.write();
-        if matches!(kind, Kind::Checked(_)) && clients.begin_checking() {
+        if matches!(request.kind, Kind::Checked(_)) && clients.begin_checking() {
             self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
         }
         repeated(&clients, (id, fingerprint)).or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
     }
 
-    fn note_answer(&mut self, index: u32, id: Option<Numbered>, answer: &T) {
+    fn note_answer(&mut self, index: u32, id: Option<Once>, answer: &T) {
         let encoded = self.answers.add(index, answer);
         let Some(id) = id else { return };
         if let Err(error) = &encoded {
@@ -142,7 +157,15 @@ impl<T: Answer> Batch<'_, T> {
         self.remember(id, answer);
     }
 
-    fn remember(&mut self, (id, fingerprint): Numbered, answer: Option<Vec<u8>>) {
+    fn remember(&mut self, once: Once, answer: Option<Vec<u8>>) {
+        let (id, fingerprint) = match once {
+            Once::Numbered(numbered) => numbered,
+            Once::Keyed(key) => {
+                let (time, answer) = (self.time, answer.as_deref());
+                self.notebook.iter_mut().for_each(|(notebook, _)| notebook.keyed(key, time, answer));
+                return self.clients.write().keys.remember(key, time, answer);
+            }
+        };
         self.notebook
             .iter_mut()
             .for_each(|(notebook, _)| notebook.answered(id, Some(fingerprint), answer.as_deref()));
@@ -154,6 +177,13 @@ impl<T: Answer> Batch<'_, T> {
 
 /// A request with the fingerprint of its command.
 type Numbered = (RequestId, u64);
+
+/// What keeps a request from being applied twice.
+#[derive(Clone, Copy)]
+enum Once {
+    Numbered(Numbered),
+    Keyed((Key, u64)),
+}
 
 /// The answer to a request that is not new.
 pub(super) fn repeated<T: Answer>(

@@ -8,7 +8,8 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
-use super::request::{RequestId, Time};
+use super::keys::Keys;
+use super::request::{Key, RequestId, Time};
 
 /// The clients that are remembered. The one that has been silent longest is forgotten first.
 pub(super) const MAX_CLIENTS: usize = 10_000;
@@ -18,6 +19,8 @@ const MAX_ANSWER_BYTES: usize = 16 << 20;
 const MAX_FORGOTTEN: usize = 1_000_000;
 /// The length of an unknown answer in a checkpoint.
 const UNKNOWN: u64 = u64::MAX;
+/// In place of that length in the notes of a store: the record is that of a key.
+const OF_KEY: u64 = u64::MAX - 1;
 
 /// The first bytes of a checkpoint while no client is forgotten. Every release reads it.
 const MAGIC: &[u8; 8] = b"RSLAPP01";
@@ -25,6 +28,8 @@ const MAGIC: &[u8; 8] = b"RSLAPP01";
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
 /// Comes before either, with the time and `earlier`, in a set that has one of them.
 const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
+/// Comes before all of these, with the idempotency keys, in a set that has had one.
+const MAGIC_KEYS: &[u8; 8] = b"RSLAPP05";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Client {
@@ -44,7 +49,7 @@ impl Client {
     }
 }
 
-/// The clients of `write_once`, which are a part of the replicated state.
+/// The clients of `write_once` and the idempotency keys, which are a part of the replicated state.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Clients {
     clients: BTreeMap<u64, Client>,
@@ -58,6 +63,7 @@ pub struct Clients {
     /// Those that were forgotten before the first checked request. A member that has loaded the checkpoint of an earlier release
     /// knows fewer of them, so they decide nothing in the log.
     earlier: Option<Forgotten>,
+    pub(super) keys: Keys,
 }
 
 /// An upper bound of the numbers that each forgotten client has used.
@@ -152,13 +158,33 @@ impl Clients {
 
     /// Reads one record. If it repeats the client's request, the earlier record has a fingerprint in place of an answer.
     pub(super) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        let (client, number, answer) = read_answer(from)?;
+        let (client, number, length) =
+            (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
+        if length == OF_KEY {
+            return self.read_key([client, number], from);
+        }
+        // The answer may be above the limit.
+        let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
         let fingerprint = match self.find(client, number) {
             Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes),
             _ => None,
         };
         self.answered(client, number, answer);
         self.set_fingerprint(client, fingerprint);
+        Ok(())
+    }
+
+    /// Reads the rest of what [`write_key`] has written.
+    fn read_key(&mut self, hash: [u64; 2], from: &mut dyn Read) -> io::Result<()> {
+        let mut numbers = [0; 5];
+        from.read_u64_into::<LE>(&mut numbers)?;
+        let [retention, memory, fingerprint, time, length] = numbers;
+        let (key, time) = ((Key { hash, retention, memory }, fingerprint), Time(time));
+        let answer = read_bytes(length, u64::MAX, from)?;
+        if self.keys.find(key, time, time).is_some() {
+            return Err(io::Error::other("the note of an idempotency key does not fit the earlier ones"));
+        }
+        self.keys.remember(key, time, answer.as_deref());
         Ok(())
     }
 
@@ -210,6 +236,10 @@ impl Clients {
 
     /// Writes the beginning of a checkpoint.
     pub fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
+        if self.keys.is_on() {
+            into.write_all(MAGIC_KEYS)?;
+            self.keys.save(into)?;
+        }
         if time != Time::default() || self.earlier.is_some() {
             into.write_all(MAGIC_TIME)?;
             into.write_u64::<LE>(time.0)?;
@@ -240,6 +270,10 @@ impl Clients {
     pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
         let (mut magic, mut clients, mut time) = ([0; 8], Clients::default(), Time::default());
         from.read_exact(&mut magic)?;
+        if magic == *MAGIC_KEYS {
+            clients.keys = Keys::load(from)?;
+            from.read_exact(&mut magic)?;
+        }
         if magic == *MAGIC_TIME {
             time = Time(from.read_u64::<LE>()?);
             clients.earlier = (from.read_u8()? != 0).then(|| Forgotten::load(from)).transpose()?;
@@ -269,29 +303,42 @@ pub(super) fn write_records(
 ) -> io::Result<()> {
     let fingerprint = fingerprint.map(u64::to_le_bytes);
     for bytes in fingerprint.iter().map(|bytes| Some(&bytes[..])).chain([answer]) {
-        for number in [id.client, id.number, bytes.map_or(UNKNOWN, |bytes| bytes.len() as u64)] {
-            into.write_u64::<LE>(number)?;
-        }
-        into.write_all(bytes.unwrap_or_default())?;
+        into.write_all([id.client, id.number].map(u64::to_le_bytes).as_flattened())?;
+        write_bytes(bytes, into)?;
     }
     Ok(())
 }
 
-/// A client, the number of its request, and the answer.
-fn read_answer(from: &mut dyn Read) -> io::Result<(u64, u64, Option<Vec<u8>>)> {
-    let (client, number, length) = (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
+/// The record of a key that a batch of this time has applied, for the notes of a store.
+pub(super) fn write_key(
+    (Key { hash: [first, second], retention, memory }, fingerprint): (Key, u64),
+    time: Time,
+    answer: Option<&[u8]>,
+    into: &mut dyn Write,
+) -> io::Result<()> {
+    let numbers = [first, second, OF_KEY, retention, memory, fingerprint, time.0];
+    into.write_all(numbers.map(u64::to_le_bytes).as_flattened())?;
+    write_bytes(answer, into)
+}
+
+/// Writes an answer after its length.
+pub(super) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Result<()> {
+    into.write_u64::<LE>(bytes.map_or(UNKNOWN, |bytes| bytes.len() as u64))?;
+    into.write_all(bytes.unwrap_or_default())
+}
+
+/// Reads an answer of this length, and keeps `most` of its bytes.
+pub(super) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     if length == UNKNOWN {
-        return Ok((client, number, None));
+        return Ok(None);
     }
-    // Reads what is there, so that a wrong length reserves no memory. The answer may be above the limit.
-    let (mut bytes, mut answer) = (from.take(length), Vec::new());
-    (&mut bytes).take(MAX_ANSWER_BYTES as u64 + 1).read_to_end(&mut answer)?;
-    io::copy(&mut bytes, &mut io::sink())?;
+    // Reads what is there, so that a wrong length reserves no memory.
+    let (mut bytes, mut answer) = (from.take(length), Vec::with_capacity(length.min(4096) as usize));
+    (&mut bytes).take(most).read_to_end(&mut answer)?;
     if bytes.limit() > 0 {
-        Err(io::ErrorKind::UnexpectedEof.into())
-    } else {
-        Ok((client, number, Some(answer)))
+        io::copy(&mut bytes, &mut io::sink())?;
     }
+    if bytes.limit() > 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(Some(answer)) }
 }
 
 #[cfg(test)]

@@ -164,6 +164,9 @@ impl<A: Application> Core<A> {
         state.is_torn = true;
         // The clients may have answers of a failed transaction, which a leader would give to repeats.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
+            if head.time < state.time {
+                self.clients.write().keys.turn_back(state.time.0 - head.time.0);
+            }
             state.enter(decree, head, service.skips_in(decree));
             self.apply(&mut state, vote, (host, &service), &mut done)
         });
@@ -172,7 +175,7 @@ impl<A: Application> Core<A> {
             return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands").into());
         }
         state.is_torn = false;
-        self.recent.add(vote, state.time, repeats);
+        self.recent.add(vote, state.time, repeats, state.answers.take());
         self.publish(&mut state, &service, Some(head));
         drop(state);
         callers.release();

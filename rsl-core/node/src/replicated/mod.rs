@@ -11,6 +11,7 @@
 //! | `proof` | whether a checkpoint brings the state back |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
+//! | `keys` | the idempotency keys with their answers |
 //! | `fingerprint` | whether a repeat has the same command |
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
@@ -23,6 +24,7 @@ mod application;
 mod batch;
 mod clients;
 mod fingerprint;
+mod keys;
 mod machine;
 mod notes;
 mod proof;
@@ -37,11 +39,12 @@ pub use alarm::Alarm;
 pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
+pub use keys::KEY_COST;
 pub use machine::{Core, Create, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
 pub use proof::Objects;
 pub use recent::{AppliedDecree, Recent};
-pub use request::{BadRequest, Kind, Request, RequestId, TIMEKEEPING, Time};
+pub use request::{BadRequest, Key, Kind, Request, RequestId, TIMEKEEPING, Time};
 pub use rsl_core_protocol::types::CommandPosition as Position;
 pub use rules::{Rules, load_head};
 pub use state::State;

@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | 0 | `RSLNOTE1`, the position, the time, and the highest key that counts |
-//! | 1 | the rules and the clients of `write_once`, as a checkpoint has them |
+//! | 1 | the rules, the clients of `write_once` and the idempotency keys, as a checkpoint has them |
 //! | from 2 | the answers to them since then, a batch each |
 
 use std::io;
@@ -11,8 +11,8 @@ use std::io;
 use byteorder::{LE, ReadBytesExt as _};
 use rsl_core_storage::StoredPosition;
 
-use super::clients::{Clients, write_records};
-use super::request::Time;
+use super::clients::{Clients, write_key, write_records};
+use super::request::{Key, Time};
 use super::{RequestId, Rules, load_head};
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
@@ -90,6 +90,10 @@ impl Notebook {
         write_records(id, fingerprint, answer, &mut self.answers).expect("memory takes it");
     }
 
+    pub(super) fn keyed(&mut self, key: (Key, u64), time: Time, answer: Option<&[u8]>) {
+        write_key(key, time, answer, &mut self.answers).expect("memory takes it");
+    }
+
     /// The rules have changed, or the clients have in another way than by an answer.
     pub(super) const fn rewrite(&mut self) {
         self.is_outdated = true;
@@ -104,8 +108,9 @@ impl Notebook {
         clients: &Clients,
     ) -> Notes {
         let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
-        let is_full =
-            self.last == 0 || self.last >= MOST_KEYS || self.later + answers.len() > self.base + SLACK;
+        // Many idempotency keys make a long note, which must not be written again after each few batches.
+        let has_many = self.last >= MOST_KEYS && self.last as usize >= self.base / 1024;
+        let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + SLACK;
         if self.is_outdated || (is_full && !answers.is_empty()) {
             let mut base = Vec::new();
             rules

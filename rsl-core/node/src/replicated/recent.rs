@@ -1,11 +1,13 @@
 //! Each member keeps its newest decrees in memory for the stream of applied commands, so a reader holds up nobody.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::Vote;
 
+use super::answers::Encoded;
 use super::{Kind, Position, Request, Time};
 
 /// What a decree counts against the limit beside its bytes.
@@ -18,9 +20,19 @@ pub struct AppliedDecree {
     time: Time,
     /// The places of the repeated and the skipped ones among its requests, in order.
     repeats: Vec<u32>,
+    answers: Arc<Encoded>,
 }
 
 impl AppliedDecree {
+    /// The encoded answer to the command at this place.
+    pub fn answer(&self, index: u32) -> Option<&[u8]> {
+        self.answers.get(index)
+    }
+
+    fn size(&self) -> usize {
+        self.vote.encoded().len() + self.answers.size() + OVERHEAD
+    }
+
     /// The time of its batch.
     pub const fn time(&self) -> Time {
         self.time
@@ -72,16 +84,16 @@ impl Recent {
         *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
     }
 
-    pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>) {
-        let size = |vote: &Vote| vote.encoded().len() + OVERHEAD;
+    pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>, answers: Encoded) {
+        let entry = AppliedDecree { vote: vote.clone(), time, repeats, answers: Arc::new(answers) };
         let kept = &mut *self.kept.lock();
-        kept.bytes += size(vote);
-        kept.entries.push_back(AppliedDecree { vote: vote.clone(), time, repeats });
+        kept.bytes += entry.size();
+        kept.entries.push_back(entry);
         while kept.bytes > self.limit
             && kept.entries.len() > 1
             && let Some(oldest) = kept.entries.pop_front()
         {
-            kept.bytes -= size(&oldest.vote);
+            kept.bytes -= oldest.size();
             kept.oldest = Position::after(oldest.vote.decree());
         }
     }

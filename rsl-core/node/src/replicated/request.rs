@@ -17,6 +17,7 @@ const ALARM: u8 = 3;
 const CHECKED: u8 = 4;
 const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
+const KEYED: u8 = 7;
 /// An alarm with one of these in place of a command asks for a digest. An earlier release applies the same empty batch.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
@@ -36,6 +37,17 @@ pub struct RequestId {
     /// more than a million clients in its life, each should begin at the present time in microseconds; see
     /// `Replicated::write_once`.
     pub number: u64,
+}
+
+/// The idempotency key of a request. The request carries all that decides about it, so the members need no equal settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Key {
+    /// A hash of the bytes that the client has chosen.
+    pub hash: [u64; 2],
+    /// For how many microseconds the set keeps it.
+    pub retention: u64,
+    /// The bytes that all keys may take with their answers.
+    pub memory: u64,
 }
 
 /// A time of the log, in microseconds since 1970.
@@ -82,6 +94,8 @@ pub enum Kind {
     Numbered(RequestId),
     /// The same from any member. Whether the client was forgotten is decided when it is executed.
     Checked(RequestId),
+    /// A command that is applied once within the retention of its key. It always has a time.
+    Keyed(Key),
     /// Every member takes a checkpoint after its decree.
     Checkpoint,
     /// It only brings its time.
@@ -142,6 +156,7 @@ impl Kind {
             Kind::Command => (COMMAND, None),
             Kind::Numbered(id) => (NUMBERED, Some(id)),
             Kind::Checked(id) => (CHECKED, Some(id)),
+            Kind::Keyed(_) => (KEYED, None),
             Kind::Checkpoint => (CHECKPOINT, None),
             Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) | Kind::Agreed(_) => (ALARM, None),
             Kind::Version(_) => (VERSION, None),
@@ -154,6 +169,9 @@ impl Kind {
         match self {
             Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),
             Kind::Version(version) => into.put_u64_le(version.into()),
+            Kind::Keyed(Key { hash: [first, second], retention, memory }) => {
+                [first, second, retention, memory].into_iter().for_each(|number| into.put_u64_le(number));
+            }
             Kind::Skip(at) => {
                 into.put_slice(&[SKIP, &at.decree.0.to_le_bytes(), &at.index.to_le_bytes()].concat())
             }
@@ -191,7 +209,7 @@ impl Kind {
     /// Whether it has a command for the application.
     #[must_use]
     pub const fn has_command(self) -> bool {
-        matches!(self, Kind::Command | Kind::Numbered(_) | Kind::Checked(_))
+        matches!(self, Kind::Command | Kind::Numbered(_) | Kind::Checked(_) | Kind::Keyed(_))
     }
 
     /// A request without a command.
@@ -239,6 +257,9 @@ impl Request<'_> {
             COMMAND => Kind::Command,
             NUMBERED => Kind::Numbered(RequestId { client: number()?, number: number()? }),
             CHECKED => Kind::Checked(RequestId { client: number()?, number: number()? }),
+            KEYED => {
+                Kind::Keyed(Key { hash: [number()?, number()?], retention: number()?, memory: number()? })
+            }
             CHECKPOINT => Kind::Checkpoint,
             ALARM => Kind::Alarm,
             VERSION => Kind::Version(u32::try_from(number()?).unwrap_or(u32::MAX)),
@@ -282,6 +303,11 @@ mod tests {
             (Kind::Checkpoint, None, b"\x02x"),
             (Kind::Version(7), None, b"\x05\x07\0\0\0\0\0\0\0x"),
             (Kind::ResetTime, Some(Time(3)), b"\x86\x03\0\0\0\0\0\0\0x"),
+            (
+                Kind::Keyed(Key { hash: [1, 2], retention: 4, memory: 5 }),
+                Some(Time(3)),
+                &[b"\x87", [3, 1, 2, 4, 5].map(u64::to_le_bytes).as_flattened(), b"x"].concat()[..],
+            ),
             (Kind::Alarm, Some(Time(3)), b"\x83\x03\0\0\0\0\0\0\0x"),
             (
                 Kind::Checked(id),

@@ -83,6 +83,10 @@ impl<A: Application> State<A> {
 
     /// Takes what holds for the whole batch of a decree.
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
+        if head.time < self.time {
+            // That moves the clock of the keys.
+            self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
+        }
         (self.decree, self.time) = (decree, head.time);
         if head.version > self.rules.version || !skips.is_empty() {
             if head.version > self.rules.version {

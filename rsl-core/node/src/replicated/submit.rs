@@ -37,6 +37,11 @@ pub enum TooEarly {
     },
     /// It needs a time, and this member has not heard the clocks of a majority.
     Clocks,
+    /// It has an idempotency key, which a member may not be able to read.
+    Keys {
+        /// No member is known to lack them, so it is worth a wait.
+        may_come: bool,
+    },
 }
 
 /// What becomes of a numbered request that is given to a member.
@@ -74,14 +79,14 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Lets a command that needs this version of the set become a request. Returns the time that it carries. `clocks` reads the wall
-    /// clock, and the monotonic one of the node.
+    /// Lets a command that needs this version of the set become a request, with or without an idempotency key. Returns the time that
+    /// it carries. `clocks` reads the wall clock, and the monotonic one of the node.
     ///
     /// # Errors
     /// When it may not enter the log yet. The version never falls, so a command that passes here is never too early there [V7-53].
     pub fn admit(
         &self,
-        needs: u32,
+        (needs, has_key): (u32, bool),
         service: &ServiceState,
         clocks: impl FnOnce() -> (Time, Instant),
     ) -> Result<Option<Time>, TooEarly> {
@@ -92,7 +97,10 @@ impl<A: Application> Core<A> {
                 may_rise: needs <= self.traits.version
                     && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest),
             });
-        } else if !self.keeps_time() {
+        } else if has_key && !service.knows_keys.load(Ordering::Acquire) && !self.clients().keys.is_on() {
+            // The first key in the log switches them on, and ends a member that does not know them [V7-62].
+            return Err(TooEarly::Keys { may_come: !service.lacks_keys.load(Ordering::Acquire) });
+        } else if !self.keeps_time() && !has_key {
             return Ok(None);
         }
         let (own, now) = clocks();
@@ -129,9 +137,11 @@ impl<A: Application> Core<A> {
     /// # Errors
     /// When its client is forgotten. Execution alone cannot decide that, because the members need not agree on the clients that
     /// were forgotten before the first request of [`Kind::Checked`].
-    pub fn begin_forwarding(&self, id: Option<RequestId>, timeout: Duration) -> Result<Retries, NoAnswer> {
-        let refusal = id.and_then(|id| forgotten(id, self.clients().forgotten_up_to(id.client)));
-        refusal.map_or(Ok(Retries { id, timeout, may_be_executed: false }), Err)
+    pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
+        if let Kind::Checked(id) = kind {
+            forgotten(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)?;
+        }
+        Ok(Retries { is_once: kind != Kind::Command, timeout, may_be_executed: false })
     }
 }
 
@@ -179,7 +189,8 @@ pub enum Next {
 /// The attempts of one write at any member.
 #[derive(Clone, Debug)]
 pub struct Retries {
-    id: Option<RequestId>,
+    /// It has a number or a key.
+    is_once: bool,
     timeout: Duration,
     may_be_executed: bool,
 }
@@ -195,7 +206,7 @@ impl Retries {
         let has_time = elapsed < self.timeout;
         match failure {
             Failure::NotTaken if has_time => Next::Retry,
-            Failure::Unknown if has_time && self.id.is_some() => {
+            Failure::Unknown if has_time && self.is_once => {
                 self.may_be_executed = true;
                 Next::Retry
             }
@@ -212,8 +223,8 @@ mod tests {
     #[test]
     fn only_a_numbered_write_is_retried_when_it_may_be_executed() {
         let (early, timeout) = (Duration::ZERO, Duration::from_secs(1));
-        let mut plain = Retries { id: None, timeout, may_be_executed: false };
-        let mut numbered = Retries { id: Some(RequestId { client: 1, number: 1 }), ..plain };
+        let mut plain = Retries { is_once: false, timeout, may_be_executed: false };
+        let mut numbered = Retries { is_once: true, ..plain };
         for (failure, elapsed, next) in [
             (Failure::NotTaken, early, [Next::Retry, Next::Retry]),
             (Failure::NotTaken, timeout, [Next::Fail, Next::Fail]),

@@ -96,6 +96,9 @@ pub struct ServiceState {
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version among the other members that this one hears.
     pub(crate) lowest_version: Mutex<Option<u32>>,
+    /// Every member is known to read idempotency keys, or one is known not to.
+    pub(crate) knows_keys: AtomicBool,
+    pub(crate) lacks_keys: AtomicBool,
     /// There is a new digest, or a checkpoint needs one, so the reports do not wait for their time.
     pub(crate) has_news: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
@@ -161,6 +164,12 @@ impl ServiceState {
 
     pub(crate) fn attach(&self, traits: Traits) {
         self.traits.get_or_init(|| traits);
+    }
+
+    /// Whether the set has a time: for its application, or for idempotency keys.
+    pub(crate) fn has_time(&self) -> bool {
+        self.traits.get().is_some_and(|traits| traits.keeps_time)
+            || self.applied.lock().time > Time::default()
     }
 
     /// The time for a new request, if the wall clock here shows `own` at `now`. `None` while too few clocks are known.

@@ -103,6 +103,8 @@ impl Announcement {
     pub const RECEIPTS: u64 = 16;
     /// The feature bit of replicas that know [wishes](super::Named::MemberNote) for other members.
     pub const WISHES: u64 = 32;
+    /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
+    pub const KEYS: u64 = 64;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]

@@ -1,12 +1,13 @@
-//! Checks the promises of `write_once`, and of the set's time and version, against the whole history, without the core's table of clients.
+//! Checks the promises of `write_once`, of idempotency keys, and of the set's time and version, against the whole history, without the core's table of clients.
 
 use std::collections::BTreeMap;
 
-use rsl_core_node::replicated::{Done, Kind, NoAnswer, Position, Request, RequestId, Time};
+use rsl_core_node::replicated::{Done, KEY_COST, Key, Kind, NoAnswer, Position, Request, RequestId, Time};
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::build::needs;
+use super::population::KEYS;
 use super::{Executed, POISON};
 use crate::checker::Violation;
 
@@ -23,6 +24,10 @@ pub(super) struct Audit {
     applied: BTreeMap<(u64, u64), (Position, Vec<u8>, u64)>,
     /// The time and the version of the set after each decree.
     times: BTreeMap<Decree, (Time, u32)>,
+    /// By how many microseconds the time has gone back in each decree that has reset it.
+    resets: BTreeMap<Decree, u64>,
+    /// Each use of a key: when its retention ends if the resets are undone, its answer and its fingerprint.
+    keys: BTreeMap<(u64, Position), (u64, Vec<u8>, u64)>,
 }
 
 impl Audit {
@@ -44,6 +49,9 @@ impl Audit {
         let (mut latest, mut version) =
             self.times.range(..decree).next_back().map(|(_, both)| *both).unwrap_or_default();
         let (before, mut reset) = (version, None);
+        if *time < latest {
+            self.resets.insert(decree, latest.0 - time.0);
+        }
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(outcomes) {
             let request =
                 Request::parse(request).map_err(|error| Violation::new("simulator", error.to_string()))?;
@@ -60,7 +68,7 @@ impl Audit {
                 _ => {}
             }
             if *done != Done::Skipped || !request.command.starts_with(POISON) {
-                self.outcome(&request, Position { decree, index }, done)?;
+                self.outcome(&request, (Position { decree, index }, *time), done)?;
             }
         }
         if executed.version != version {
@@ -76,9 +84,15 @@ impl Audit {
         Ok(())
     }
 
-    fn outcome(&mut self, request: &Request<'_>, at: Position, done: &Done<Vec<u8>>) -> Check {
+    fn outcome(
+        &mut self,
+        request: &Request<'_>,
+        (at, time): (Position, Time),
+        done: &Done<Vec<u8>>,
+    ) -> Check {
         let fingerprint = fingerprint(request.command);
         match (request.kind, done) {
+            (Kind::Keyed(key), _) => self.keyed(key, request, (at, time), done),
             (Kind::Numbered(id) | Kind::Checked(id), Done::Applied(answer)) => {
                 if self.due_to_repeat((id, fingerprint), at).is_some() {
                     let text =
@@ -105,6 +119,44 @@ impl Audit {
                 Done::Alarm,
             ) => Ok(()),
             (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),
+        }
+    }
+
+    /// A key is applied once within its retention, and a request is refused only for a stated reason [V7-62].
+    fn keyed(
+        &mut self,
+        key: Key,
+        request: &Request<'_>,
+        (at, time): (Position, Time),
+        done: &Done<Vec<u8>>,
+    ) -> Check {
+        let (fingerprint, undone) = (fingerprint(request.command), self.resets.range(..=at.decree));
+        let now = time.0 + undone.map(|(_, by)| by).sum::<u64>();
+        let kept = |key: u64| {
+            let last = self.keys.range((key, Position::default())..(key, at)).next_back();
+            last.map(|(_, last)| last).filter(|(until, ..)| now < *until)
+        };
+        let is_old = request.time.unwrap_or_default().0 + key.retention <= time.0;
+        let due = match kept(key.hash[0]) {
+            Some((_, answer, first)) if *first == fingerprint => Some(Ok(answer.clone())),
+            Some(_) => Some(Err(NoAnswer::OtherCommand)),
+            None if is_old => Some(Err(NoAnswer::KeyExpired)),
+            None => ((0..KEYS).filter_map(kept).count() as u64 >= key.memory / KEY_COST)
+                .then_some(Err(NoAnswer::KeysFull)),
+        };
+        match (due, done) {
+            (None, Done::Applied(answer)) => {
+                self.keys.entry((key.hash[0], at)).or_insert((
+                    now + key.retention,
+                    answer.clone(),
+                    fingerprint,
+                ));
+                Ok(())
+            }
+            (Some(due), Done::Repeated(answer)) if due == *answer => Ok(()),
+            (due, _) => {
+                Err(Violation::new("V7-62", format!("{key:?} at {at:?} ends as {done:?}, not {due:?}")))
+            }
         }
     }
 

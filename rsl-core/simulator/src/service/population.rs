@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Admission, Done, Failure, Kind, Next, Position, Request, RequestId, Retries, Time, TooEarly,
+    Admission, Done, Failure, KEY_COST, Key, Kind, Next, Position, Request, RequestId, Retries, Time,
+    TooEarly,
 };
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
@@ -20,6 +21,7 @@ use crate::checker::Violation;
 use crate::rng::Rng;
 
 const CLIENTS: usize = 5;
+pub(super) const KEYS: u64 = 16;
 /// The slowest wall clock at the beginning of a run, and the most that another one is ahead, in microseconds.
 const EPOCH: u64 = 1_800_000_000_000_000;
 const MAX_SKEW: u64 = 2_000_000;
@@ -53,6 +55,8 @@ pub(crate) struct Submission<'a> {
     /// What [`Population::admit`] has returned.
     pub(crate) time: Option<Time>,
     pub(crate) now: Instant,
+    /// The node with what its own clock shows, if the service has one around it.
+    pub(crate) member: Option<(usize, Instant)>,
     pub(crate) payload: &'a [u8],
 }
 
@@ -150,13 +154,16 @@ impl Population {
         (node, now, local): (usize, Instant, Instant),
         payload: &mut Vec<u8>,
     ) -> Result<Option<Option<Time>>, Violation> {
-        match service.core.admit(needs(payload), &service.shared, || (self.wall_time(node, now), local)) {
+        match service
+            .core
+            .admit((needs(payload), false), &service.shared, || (self.wall_time(node, now), local))
+        {
             Ok(Some(time)) if time.0 > EPOCH + now.0 + MAX_AHEAD => Err(Violation::new(
                 "V7-51",
                 format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
             )),
             Ok(time) => Ok(Some(time)),
-            Err(TooEarly::Clocks) => Ok(None),
+            Err(TooEarly::Clocks | TooEarly::Keys { .. }) => Ok(None),
             Err(TooEarly::Version { .. }) => {
                 *payload = without_version(std::mem::take(payload));
                 self.admit(service, (node, now, local), payload)
@@ -172,6 +179,16 @@ impl Population {
         *number += u64::from(self.rng.chance(if self.audit.is_applied(last) { 700 } else { 200 }));
         let is_delayed = self.rng.chance(50);
         Some(RequestId { number: *number - u64::from(is_delayed), ..last })
+    }
+
+    /// Some writes have an idempotency key, if the core admits one. The keys are few, so that each comes again before and after its end.
+    fn choose_key(&mut self, at: Submission<'_>) -> Option<(Kind, Option<Time>)> {
+        let (node, local) = at.member.filter(|_| self.rng.chance(300))?;
+        let (core, shared) = (&at.service.core, &at.service.shared);
+        let time = core.admit((0, true), shared, || (self.wall_time(node, at.now), local)).ok()?;
+        let retention = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
+        let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
+        Some((Kind::Keyed(Key { hash: [self.rng.below(KEYS), 0], retention, memory }), time))
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.
@@ -199,18 +216,19 @@ impl Population {
         Ok(self.plain(at))
     }
 
-    /// The request of `write_anywhere` or `write_once_anywhere`.
+    /// The request of `write_anywhere`, `write_once_anywhere` or `write_with_key`.
     pub(crate) fn forward(
         &mut self,
         at: Submission<'_>,
         token: u64,
         timeout: Duration,
     ) -> Result<Bytes, Violation> {
-        let id = self.choose_id();
-        let retries = at.service.core.begin_forwarding(id, timeout);
+        let (kind, time) =
+            self.choose_key(at).unwrap_or_else(|| (Kind::forwarded(self.choose_id()), at.time));
+        let retries = at.service.core.begin_forwarding(kind, timeout);
         let retries =
-            retries.map_err(|why| Violation::new("outcomes", format!("{id:?} is refused as {why:?}")))?;
-        let head = Kind::forwarded(id).bare(at.time);
+            retries.map_err(|why| Violation::new("outcomes", format!("{kind:?} is refused as {why:?}")))?;
+        let head = kind.bare(time);
         self.forwarded.push(Forwarded { head, retries, begun: at.now, applied: None, is_denied: false });
         Ok(self.attempt(self.forwarded.len() - 1, token, at.payload))
     }

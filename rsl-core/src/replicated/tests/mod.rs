@@ -15,6 +15,7 @@ mod time;
 mod timeouts;
 mod tls;
 mod versions;
+mod web;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

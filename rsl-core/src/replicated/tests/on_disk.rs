@@ -100,6 +100,20 @@ async fn stop_in_sync(set: &mut Set, member: usize) {
     set.stop(member).await;
 }
 
+/// The first key makes the notes anew, and the second is added to them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_keeps_idempotency_keys() {
+    let mut set = TestSet::start_on_disk(1, Ledger::open).await;
+    for _ in 0..2 {
+        for (key, answer) in [("a", 1), ("b", 2)] {
+            let (member, command) = (set.member(0), key.to_owned());
+            assert_eq!(member.write_with_key(key, 10 * PATIENCE, &command, PATIENCE).await.unwrap(), answer);
+        }
+        stop_in_sync(&mut set, 0).await;
+        set.restart(0).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_applies_only_what_follows_and_repeats_answers() {
     let mut set = three().await;

@@ -1,6 +1,7 @@
 //! The requests that the library itself submits at the primary: for digests and their record, for a higher version of the set, and for a reset of its
 //! time [V7-49] [V7-51] [V7-53].
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::engine::Consensus;
@@ -8,6 +9,7 @@ use crate::node::ReplicaNode;
 use crate::replicated::{Kind, Time};
 use crate::shared::{AgreedDigest, Cookie, Grouping};
 use crate::types::{Decree, Instant, MemberId};
+use crate::wire::Announcement;
 
 /// The shortest pause between two digests. It grows so that they take a hundredth of the time at most.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
@@ -50,6 +52,14 @@ impl<C: Consensus> ReplicaNode<C> {
             .iter()
             .map(|node| node.id)
             .filter(|member| *member != self.settings.engine.member)
+    }
+
+    /// Says whether the members can read idempotency keys. One that is down counts with the release that it had last [V7-62].
+    pub(super) fn watch_releases(&self) {
+        let has_keys = || self.others().map(|member| self.has_feature(member, Announcement::KEYS));
+        let all_have = !self.summaries.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
+        self.state.service.knows_keys.store(all_have, Ordering::Release);
+        self.state.service.lacks_keys.store(has_keys().any(|has| has == Some(false)), Ordering::Release);
     }
 
     pub(super) fn watch_versions(&mut self) {
@@ -143,7 +153,7 @@ impl<C: Consensus> ReplicaNode<C> {
 
     pub(super) fn reset_time(&self, now: Instant) -> Result<(), String> {
         let shared = &self.state.service;
-        if !shared.traits.get().is_some_and(|traits| traits.keeps_time) {
+        if !shared.has_time() {
             return Err("its application keeps no time".to_owned());
         } else if let Some(member) = self.others().find(|member| self.service.report_of(*member).is_none()) {
             return Err(format!(

@@ -200,6 +200,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if mem::take(&mut self.service.has_news) || is_due {
             self.find_present(now, environment);
             self.watch_clocks(now);
+            self.watch_releases();
             self.watch_versions();
             self.watch_confirmation(now);
             self.note_failed_proofs();

@@ -59,11 +59,8 @@ impl<C: Consensus> ReplicaNode<C> {
     /// keeps no time, or too few clocks are known.
     pub(super) fn skew(&self, now: Instant) -> Option<(f64, Duration)> {
         let (shared, own) = (&self.state.service, self.service.clock.shows(now));
-        let reached = shared
-            .clock
-            .lock()
-            .filter(|_| shared.traits.get().is_some_and(|traits| traits.keeps_time))?
-            .reached(own, now);
+        let clock = *shared.clock.lock();
+        let reached = clock.filter(|_| shared.has_time())?.reached(own, now);
         let after = |one: Time, other: Time| Duration::from_micros(one.0.saturating_sub(other.0));
         let skew = after(own, reached).as_secs_f64() - after(reached, own).as_secs_f64();
         Some((skew, after(shared.applied.lock().time, reached)))

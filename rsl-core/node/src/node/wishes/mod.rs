@@ -182,7 +182,7 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Whether a member has this feature, as far as it was ever heard.
-    pub(super) fn has_feature(&self, member: MemberId, feature: u64) -> Option<bool> {
+    pub(in crate::node) fn has_feature(&self, member: MemberId, feature: u64) -> Option<bool> {
         Some(self.identity.as_ref()?.features_of(member)? & feature != 0)
     }
 

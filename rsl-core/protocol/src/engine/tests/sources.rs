@@ -100,7 +100,11 @@ fn an_inviter_that_went_silent_hides_no_other() {
     replica.give(vec![Event::SourceSilent(id), ended(id)]);
     let Parameters { election_delay, .. } = settings(1);
     replica.wait(3 * election_delay / 2);
-    assert_eq!(invite(&mut replica, 2), None, "two silent sources take no turns while another one may invite");
+    assert_eq!(
+        invite(&mut replica, 2),
+        None,
+        "two silent sources take no turns while another one may invite"
+    );
     replica.wait(3 * election_delay / 4);
     assert!(invite(&mut replica, 2).is_some(), "it may be the only inviter");
 }

@@ -1,0 +1,105 @@
+// Tests of what a web service needs: keys, subscriptions, signals, probes and the container.
+
+using System.Net;
+using Microsoft.AspNetCore.Builder;
+using Microsoft.Extensions.Configuration;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+
+namespace Tests;
+
+static class WebTests
+{
+    static readonly TimeSpan Hour = TimeSpan.FromHours(1);
+
+    [Test]
+    static async Task AKeyIsAppliedOnceAndASubscriptionHasTheAnswers()
+    {
+        ReplicatedSettings settings = Log.Quiet();
+        settings["KeyMemory"] = "256 B";
+        await using var set = await TestSet.StartAsync<Bank>(3, settings);
+        int leader = await set.LeaderAsync();
+        IReplicated<Bank> follower = set[(leader + 1) % 3], other = set[(leader + 2) % 3];
+        var state = await follower.SubscribeAsync((Bank bank) => bank.Total).FirstAsync();
+        Check(state is { HasState: true, State: 0 });
+
+        Equal(7, await follower.WriteWithKeyAsync("a", Hour, new Deposit(7)));
+        Equal(7, await other.WriteWithKeyAsync("a", Hour, new Deposit(7)));
+        await Fails(Failure.OtherCommand, async () => await other.WriteWithKeyAsync("a", Hour, new Deposit(8)));
+        Equal(Advice.Retry, (await Fails(Failure.KeysFull, async () => await other.WriteWithKeyAsync("b", Hour, new Deposit(8)))).Advice);
+        Contains("empty", (await Fails(Failure.Invalid, async () => await other.WriteWithKeyAsync("", Hour, new Deposit(8)))).Message);
+        Contains("retention", (await Fails(Failure.Invalid, async () => await other.WriteWithKeyAsync("b", default, new Deposit(8)))).Message);
+
+        MemberProgress before = follower.Progress;
+        Task<MemberProgress> progress = follower.ProgressChangedAsync(before);
+        Equal("8 6", string.Join(' ', await set[leader].WriteManyAsync([new Deposit(1), new Withdraw(2)])));
+        Check((await progress).AppliedDecree > before.AppliedDecree);
+        var answers = await other.SubscribeAsync((Bank bank) => bank.Total, state.Next).Take(3).Select(update => update.Answer).ToArrayAsync();
+        Equal("7 8 6", string.Join(' ', answers));
+
+        string? known = (await follower.LeaderChangedAsync(null))?.Id;
+        Equal($"{leader}", known);
+        await set.StopAsync(leader);
+        while (known is null || known == $"{leader}")
+        {
+            known = (await follower.LeaderChangedAsync(known))?.Id;
+        }
+    }
+
+    [Test]
+    static async Task TheProbesAnswerDuringALongLoadAndCallsWaitForIt()
+    {
+        using Place place = new();
+        using ManualResetEventSlim mayLoad = new();
+        await using WebApplication app = Build(place, mayLoad, out string url);
+        var slow = app.Services.GetRequiredService<IReplicated<Slow>>();
+        Task start = app.StartAsync();
+        using HttpClient client = new(new SocketsHttpHandler { UseProxy = false });
+        await Until(() => client.GetAsync($"{url}/healthz").ContinueWith(got => got.IsCompletedSuccessfully && got.Result.IsSuccessStatusCode).Result);
+        using HttpResponseMessage ready = await client.GetAsync($"{url}/readyz");
+        Equal(HttpStatusCode.ServiceUnavailable, ready.StatusCode);
+        Contains("loads its state", await ready.Content.ReadAsStringAsync());
+        await Fails(Failure.NotTaken, async () => await slow.WriteAsync(1, new WriteOptions { Timeout = TimeSpan.FromMilliseconds(10) }));
+
+        (Task<long> write, Task<int> read) = (slow.WriteAsync(1).AsTask(), slow.ReadAsync(_ => 5));
+        mayLoad.Set();
+        await start;
+        Check(await write > 0 && await read == 5 && Applying.Current is null);
+        Contains("rsl_replica_info", await client.GetStringAsync($"{url}/metrics"));
+        await app.StopAsync();
+    }
+
+    [Test]
+    static async Task StopHostEndsTheHostWithItsMember()
+    {
+        using Place place = new();
+        using ManualResetEventSlim mayLoad = new(initialState: true);
+        await using WebApplication app = Build(place, mayLoad, out _, "--Rsl:StopHost=true");
+        await app.StartAsync();
+        await Throws<ReplicatedException>(async () => await app.Services.GetRequiredService<IReplicated<Slow>>().WriteAsync(-1));
+        await app.WaitForShutdownAsync();
+        Equal(1, Environment.ExitCode);
+        Environment.ExitCode = 0;
+    }
+
+    static WebApplication Build(Place place, ManualResetEventSlim mayLoad, out string url, params string[] more)
+    {
+        url = $"http://127.0.0.1:{Place.FreePorts()}";
+        WebApplicationBuilder builder = WebApplication.CreateSlimBuilder(
+            [$"--Urls={url}", $"--Rsl:Directory={place.Path}", "--Rsl:Id=1", $"--Rsl:Members=1@{place.Address}", .. more]);
+        builder.Logging.ClearProviders();
+        builder.Services.AddSingleton(mayLoad).AddReplicated<Slow>(builder.Configuration.GetSection("Rsl"));
+        WebApplication app = builder.Build();
+        app.MapReplicated();
+        return app;
+    }
+
+    /// <summary>The container builds it. It answers with the decree of the command.</summary>
+    sealed class Slow : JsonState<long>, IReplicatedState<long, long>
+    {
+        public Slow(ManualResetEventSlim mayLoad) => mayLoad.Wait();
+
+        public long Apply(long command) => command < 0 ? throw new FormatException() : (long)Applying.Current!.Value.Position.Decree;
+    }
+}

@@ -1,0 +1,193 @@
+//! The idempotency keys of recent requests, so that a repeat within its retention is executed once [V7-62].
+//!
+//! Every release must execute the same requests of a log, so [`Keys::find`] never changes. It does not depend on the answers, whose
+//! bytes may differ between the builds of a service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+
+use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+
+use super::NoAnswer;
+use super::clients::{read_bytes, write_bytes};
+use super::request::{Key, Time};
+
+/// What each key counts against the memory that a request names. Half of it is for the answers.
+pub const KEY_COST: u64 = 256;
+
+type Hash = [u64; 2];
+/// When a key ends, by the clock of the table.
+type Expiry = (u64, Hash);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Keys {
+    /// When each key ends, and the fingerprint of its command.
+    known: BTreeMap<Hash, (u64, u64)>,
+    /// The same keys by their end. Each is in one of the two.
+    answered: BTreeMap<Expiry, Box<[u8]>>,
+    unanswered: BTreeSet<Expiry>,
+    answer_bytes: u64,
+    /// The clock of the table is so far ahead of the set's time, which an operator can take back.
+    ahead: u64,
+    /// The set has applied a request with a key. An earlier release cannot follow it from then on.
+    is_on: bool,
+}
+
+impl Keys {
+    pub(super) const fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    const fn clock(&self, time: Time) -> u64 {
+        time.0.saturating_add(self.ahead)
+    }
+
+    /// The time of the set goes back by so many microseconds. The keys keep what is left of their retention.
+    pub(super) const fn turn_back(&mut self, by: u64) {
+        if self.is_on {
+            self.ahead = self.ahead.saturating_add(by);
+        }
+    }
+
+    /// What a request gets that was `written` then, in a batch of this `time`. `None`: it is applied.
+    pub(super) fn find(
+        &self,
+        (key, fingerprint): (Key, u64),
+        written: Time,
+        time: Time,
+    ) -> Option<Result<&[u8], NoAnswer>> {
+        let now = self.clock(time);
+        match self.known.get(&key.hash).filter(|(until, _)| now < *until) {
+            Some((_, first)) if *first != fingerprint => Some(Err(NoAnswer::OtherCommand)),
+            Some((until, _)) => {
+                Some(self.answered.get(&(*until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
+            }
+            // An earlier copy of it may have been applied and forgotten.
+            None if written.0.saturating_add(key.retention) <= time.0 => Some(Err(NoAnswer::KeyExpired)),
+            None => self.is_full(key, now).then_some(Err(NoAnswer::KeysFull)),
+        }
+    }
+
+    fn is_full(&self, key: Key, now: u64) -> bool {
+        let most = usize::try_from(key.memory / KEY_COST).unwrap_or(usize::MAX);
+        let excess = (self.known.len() + 1).saturating_sub(most);
+        let ended = ..=(now, [u64::MAX; 2]);
+        let ended = self.answered.range(ended).map(|(expiry, _)| expiry).chain(self.unanswered.range(ended));
+        ended.take(excess).count() < excess
+    }
+
+    /// Notes a request for which [`find`](Self::find) has returned `None`, and drops the keys that have ended.
+    pub(super) fn remember(&mut self, (key, fingerprint): (Key, u64), time: Time, answer: Option<&[u8]>) {
+        let now = self.clock(time);
+        while let Some(first) = self.answered.first_entry().filter(|first| first.key().0 <= now) {
+            let ((_, hash), answer) = first.remove_entry();
+            self.answer_bytes -= answer.len() as u64;
+            self.known.remove(&hash);
+        }
+        while let Some((_, hash)) = self.unanswered.first().copied().filter(|(until, _)| *until <= now) {
+            self.unanswered.pop_first();
+            self.known.remove(&hash);
+        }
+        let room = key.memory / 2;
+        let answer = answer.filter(|answer| answer.len() as u64 <= room).map(Box::from);
+        self.insert((now.saturating_add(key.retention), key.hash), fingerprint, answer);
+        while self.answer_bytes > room
+            && let Some((expiry, answer)) = self.answered.pop_first()
+        {
+            self.answer_bytes -= answer.len() as u64;
+            self.unanswered.insert(expiry);
+        }
+    }
+
+    fn insert(&mut self, expiry @ (until, hash): Expiry, fingerprint: u64, answer: Option<Box<[u8]>>) {
+        self.is_on = true;
+        self.known.insert(hash, (until, fingerprint));
+        match answer {
+            Some(answer) => {
+                self.answer_bytes += answer.len() as u64;
+                self.answered.insert(expiry, answer);
+            }
+            None => drop(self.unanswered.insert(expiry)),
+        }
+    }
+
+    pub(super) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_u64::<LE>(self.ahead)?;
+        into.write_u64::<LE>(self.known.len() as u64)?;
+        self.known.iter().try_for_each(|(hash, (until, fingerprint))| {
+            into.write_all([hash[0], hash[1], *until, *fingerprint].map(u64::to_le_bytes).as_flattened())?;
+            write_bytes(self.answered.get(&(*until, *hash)).map(|answer| &**answer), into)
+        })
+    }
+
+    pub(super) fn load(from: &mut dyn Read) -> io::Result<Keys> {
+        let mut keys = Keys { ahead: from.read_u64::<LE>()?, is_on: true, ..Keys::default() };
+        for _ in 0..from.read_u64::<LE>()? {
+            let mut numbers = [0; 5];
+            from.read_u64_into::<LE>(&mut numbers)?;
+            let [first, second, until, fingerprint, length] = numbers;
+            if keys.known.last_key_value().is_some_and(|(last, _)| *last >= [first, second]) {
+                return Err(io::Error::other("the idempotency keys are not in order"));
+            }
+            let answer = read_bytes(length, u64::MAX, from)?.map(Vec::into_boxed_slice);
+            keys.insert((until, [first, second]), fingerprint, answer);
+        }
+        Ok(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It is kept for 10 microseconds, in a table for two keys.
+    const fn key(number: u64) -> (Key, u64) {
+        (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST }, 7)
+    }
+
+    /// [V7-62]
+    #[test]
+    fn a_key_lasts_for_its_retention_and_a_full_table_says_so() {
+        let mut keys = Keys::default();
+        keys.remember(key(1), Time(100), Some(b"one"));
+        keys.remember(key(2), Time(105), None);
+        for (request, written, time, outcome) in [
+            (key(1), 100, 109, Some(Ok(&b"one"[..]))),
+            ((key(1).0, 8), 109, 109, Some(Err(NoAnswer::OtherCommand))),
+            (key(2), 109, 109, Some(Err(NoAnswer::Lost))),
+            (key(3), 109, 109, Some(Err(NoAnswer::KeysFull))),
+            (key(3), 110, 110, None),
+            (key(1), 100, 110, Some(Err(NoAnswer::KeyExpired))),
+            (key(1), 101, 110, None),
+        ] {
+            assert_eq!(keys.find(request, Time(written), Time(time)), outcome, "{request:?} at {time}");
+        }
+        keys.remember(key(1), Time(115), Some(b"again"));
+        assert_eq!((keys.known.len(), keys.unanswered.len(), keys.answer_bytes), (1, 0, 5));
+    }
+
+    #[test]
+    fn a_reset_of_the_time_neither_ends_nor_prolongs_a_key() {
+        let mut keys = Keys::default();
+        keys.remember(key(1), Time(1000), Some(b"one"));
+        keys.turn_back(1005 - 50);
+        assert!(keys.find(key(1), Time(54), Time(54)).is_some());
+        assert!(keys.find(key(1), Time(55), Time(55)).is_none());
+    }
+
+    #[test]
+    fn answers_make_room_in_the_order_of_their_end_and_keys_keep_their_bytes() {
+        let mut keys = Keys::default();
+        keys.remember(key(2), Time(1), Some(&[0; 254]));
+        keys.remember(key(1), Time(2), Some(b"one"));
+        let numbers = |all: &[u64]| all.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+        let bytes =
+            [&numbers(&[0, 2, 1, 0, 12, 7, 3])[..], b"one", &numbers(&[2, 0, 11, 7, u64::MAX])].concat();
+        let mut saved = Vec::new();
+        keys.save(&mut saved).unwrap();
+        assert_eq!((&saved, Keys::load(&mut &bytes[..]).unwrap()), (&bytes, keys));
+        for length in 0..bytes.len() {
+            Keys::load(&mut &bytes[..length]).unwrap_err();
+        }
+    }
+}

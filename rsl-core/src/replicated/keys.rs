@@ -1,0 +1,70 @@
+//! Writes with an idempotency key.
+
+use std::io;
+use std::time::Duration;
+
+use sha2::{Digest as _, Sha256};
+
+use super::{Replicable, Replicated, WriteError};
+use crate::node::replicated::{Key, Kind};
+
+const LONGEST_KEY: usize = 1024;
+/// The clocks of the members may differ by this much, so a request with a shorter retention could be too old when it arrives.
+const SHORTEST_RETENTION: Duration = Duration::from_secs(1);
+
+pub(super) fn key_of(key: &[u8], retention: Duration, memory: u64) -> Result<Key, WriteError> {
+    let invalid = |why: String| Err(WriteError::Invalid(io::Error::new(io::ErrorKind::InvalidInput, why)));
+    if key.is_empty() {
+        return invalid("its key is empty".to_owned());
+    } else if key.len() > LONGEST_KEY {
+        return invalid(format!("its key has {} bytes, and the limit is {LONGEST_KEY}", key.len()));
+    } else if retention.is_zero() {
+        return invalid("the retention of its key is zero".to_owned());
+    }
+    // Clients choose the keys, so none may be able to find one that counts as another's.
+    let digest = Sha256::digest(key);
+    let (words, _) = digest.as_chunks();
+    let retention = u64::try_from(retention.max(SHORTEST_RETENTION).as_micros()).unwrap_or(u64::MAX);
+    Ok(Key { hash: [words[0], words[1]].map(u64::from_le_bytes), retention, memory })
+}
+
+impl<A: Replicable> Replicated<A> {
+    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes. For `retention` after the
+    /// command was applied, and for a second at least, a repeat at any member gets the first answer. Later the key counts as new.
+    ///
+    /// All members must run this release or a later one. After the first such write, an earlier release cannot follow the set any more.
+    ///
+    /// # Errors
+    /// Those of [`write_anywhere`](Self::write_anywhere), and these:
+    ///
+    /// | error | when |
+    /// |---|---|
+    /// | [`WriteError::OtherCommand`] | the key belongs to another command |
+    /// | [`WriteError::KeysFull`] | the keys fill the [`key_memory`](super::Settings::key_memory) |
+    /// | [`WriteError::AnswerLost`] | later answers have taken the room of the first one |
+    /// | [`WriteError::KeyExpired`] | the retention was over before the request got into the log |
+    /// | [`WriteError::NoKeysYet`] | a member may run an earlier release |
+    pub async fn write_with_key(
+        &self,
+        key: impl AsRef<[u8]>,
+        retention: Duration,
+        command: &A::Command,
+        timeout: Duration,
+    ) -> Result<A::Answer, WriteError> {
+        let key = key_of(key.as_ref(), retention, self.0.key_memory)?;
+        self.forward(Kind::Keyed(key), command, timeout).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members of different releases have to agree on it.
+    #[test]
+    fn the_hash_is_the_beginning_of_sha_256() {
+        let key = key_of(b"abc", Duration::from_millis(1), 0).unwrap();
+        assert_eq!(key.hash.map(u64::swap_bytes), [0xba78_16bf_8f01_cfea, 0x4141_40de_5dae_2223]);
+        assert_eq!(key.retention, 1_000_000);
+    }
+}

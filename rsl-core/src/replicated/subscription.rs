@@ -1,0 +1,73 @@
+//! A stream that reads the state again by itself whenever it cannot continue, and has the answers too.
+
+use std::fmt;
+
+use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream, StreamError};
+
+/// What a [`Subscription`] yields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Update<State, Command, Answer> {
+    /// What was read from the state. It replaces all earlier updates.
+    State(State),
+    /// The next command, with its answer. That is `None` without a command, or if it has no encoded form.
+    Applied(Applied<Command>, Option<Answer>),
+}
+
+/// The state of a set, and then each change of it. See [`Replicated::subscribe`].
+pub struct Subscription<A: Replicable, Read> {
+    member: Replicated<A>,
+    read: Read,
+    stream: Option<Stream<A>>,
+}
+
+impl<A: Replicable, Read> fmt::Debug for Subscription<A, Read> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").field("stream", &self.stream).finish_non_exhaustive()
+    }
+}
+
+impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
+    /// Waits for the next update, also through elections. Dropping the future loses none.
+    ///
+    /// # Errors
+    /// When the replica has ended.
+    pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
+        if let Some(stream) = &mut self.stream {
+            match stream.next_with_answer().await {
+                Ok((applied, answer)) => {
+                    return Ok(Update::Applied(applied, answer.and_then(|bytes| Codec::decode(&bytes).ok())));
+                }
+                Err(StreamError::FellBehind { .. }) => self.stream = None,
+                Err(StreamError::Stopped) => return Err(ReadError::Stopped),
+            }
+        }
+        loop {
+            match self.member.follow(&mut self.read).await {
+                Ok((state, stream)) => {
+                    self.stream = Some(stream);
+                    return Ok(Update::State(state));
+                }
+                Err(ReadError::TimedOut) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Where a subscription at any member continues this one. `None` if the next update is the state.
+    #[must_use]
+    pub fn position(&self) -> Option<Position> {
+        self.stream.as_ref().map(Stream::position)
+    }
+}
+
+impl<A: Replicable> Replicated<A> {
+    /// Yields what `read` makes of the state, and then each later command with its answer. With the position of an earlier subscription
+    /// it continues that one. Whenever this member no longer has the next command, it yields the state again.
+    pub fn subscribe<State, Read: FnMut(&A) -> State>(
+        &self,
+        from: Option<Position>,
+        read: Read,
+    ) -> Subscription<A, Read> {
+        Subscription { member: self.clone(), read, stream: from.map(|from| self.stream(from)) }
+    }
+}

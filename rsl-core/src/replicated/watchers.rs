@@ -1,0 +1,84 @@
+//! Gives the program its own copies of a member's progress. A borrowed value locks its channel, and the member must not wait for that.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Thread};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::Progress;
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// Those that the thread has not taken yet.
+    added: Mutex<Vec<watch::Sender<Progress>>>,
+    is_watched: AtomicBool,
+    is_closed: AtomicBool,
+}
+
+/// The thread begins with the first watcher.
+#[derive(Debug, Default)]
+pub(super) struct Watchers {
+    shared: Arc<Shared>,
+    thread: std::sync::OnceLock<Option<Thread>>,
+}
+
+impl Watchers {
+    pub(super) fn add(&self, source: &watch::Sender<Progress>) -> watch::Receiver<Progress> {
+        let start = || {
+            let (shared, source) = (Arc::clone(&self.shared), source.clone());
+            let thread =
+                thread::Builder::new().name("rsl watch".to_owned()).spawn(move || shared.copy(&source));
+            thread.inspect_err(|error| tracing::warn!(%error, "no thread for the watchers")).ok()
+        };
+        let Some(thread) = self.thread.get_or_init(|| Some(start()?.thread().clone())) else {
+            return source.subscribe();
+        };
+        let (sender, receiver) = watch::channel(*source.borrow());
+        let mut added = self.shared.added.lock();
+        // Another watcher may hold the thread up for long.
+        if added.len() == added.capacity() {
+            added.retain(|sender| !sender.is_closed());
+        }
+        added.push(sender);
+        drop(added);
+        thread.unpark();
+        receiver
+    }
+
+    /// The progress has changed.
+    pub(super) fn wake(&self) {
+        if self.shared.is_watched.load(Ordering::SeqCst) {
+            self.thread.get().into_iter().flatten().for_each(Thread::unpark);
+        }
+    }
+}
+
+impl Drop for Watchers {
+    fn drop(&mut self) {
+        self.shared.is_closed.store(true, Ordering::SeqCst);
+        self.thread.get().into_iter().flatten().for_each(Thread::unpark);
+    }
+}
+
+impl Shared {
+    fn copy(&self, source: &watch::Sender<Progress>) {
+        let mut senders = Vec::new();
+        loop {
+            let is_last = self.is_closed.load(Ordering::SeqCst);
+            senders.append(&mut self.added.lock());
+            senders.retain(|sender| !sender.is_closed());
+            // Before the look, so that no change comes between the two unnoticed.
+            self.is_watched.store(!senders.is_empty(), Ordering::SeqCst);
+            let now = *source.borrow();
+            for sender in &senders {
+                sender.send_if_modified(|known| std::mem::replace(known, now) != now);
+            }
+            if is_last {
+                return;
+            }
+            thread::park();
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The calls that complete when something has changed: the state, the leader or the progress of the member.
+
+use std::ffi::{c_char, c_void};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use rsl_core::replicated::{Position, Progress, ReadError, Replicated, StreamError, bindings};
+
+use super::application::{Answer, Foreign};
+use super::callback::Opaque;
+use super::caller::Outcome;
+use super::calls::lend;
+use super::rsl_replica;
+use super::types::*;
+use crate::codes::rsl_status;
+use crate::guard::Fail;
+
+/// The most commands of a stream in one outcome.
+const PORTION: usize = 1024;
+
+async fn portion(
+    member: &Replicated<Foreign>,
+    from: Position,
+    timeout_ms: u32,
+) -> Result<Outcome, StreamError> {
+    let (mut stream, mut found) = (member.stream(from), Vec::new());
+    let first = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), bindings::next(&mut stream));
+    found.extend(first.await.ok().transpose()?);
+    // A failure here comes again with the next call.
+    while (1..PORTION).contains(&found.len())
+        && let Poll::Ready(Ok(more)) =
+            std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
+    {
+        found.push(more);
+    }
+    let with_answer =
+        |(applied, answer): (_, Option<Vec<u8>>)| (applied, answer.map(|bytes| Answer(bytes.into())));
+    let (commands, answers) = found.into_iter().map(with_answer).unzip();
+    Ok(Outcome { commands, answers, position: stream.position().into(), ..Outcome::default() })
+}
+
+/// Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
+/// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_next(
+    replica: *const rsl_replica,
+    from: *const rsl_position,
+    timeout_ms: u32,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), from = borrow(from)] {
+        let from = Position::from(*from);
+        replica.spawn((done, ctx), async move |member| portion(&member, from, timeout_ms).await)
+    })
+}
+
+/// Like rsl_replica_next. Without a position, or if this member no longer has that command, it works like rsl_replica_read instead, and
+/// waits through elections. Give the position of each outcome to the next call, at any member. Since ABI 1.16.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_subscribe(
+    replica: *const rsl_replica,
+    from_or_null: *const rsl_position,
+    timeout_ms: u32,
+    read: rsl_read_fn,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        // SAFETY: as the caller promises.
+        let from = unsafe { from_or_null.as_ref() }.map(|from| Position::from(*from));
+        let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
+        replica.spawn((done, ctx), async move |member| {
+            if let Some(from) = from {
+                match portion(&member, from, timeout_ms).await {
+                    Err(StreamError::FellBehind { .. }) => {}
+                    result => return Outcome::from(result),
+                }
+            }
+            loop {
+                match bindings::read(&member, |foreign| lend(read, context, foreign)).await {
+                    Ok((Ok(()), position)) => return position.into(),
+                    Ok((Err(error), _)) => return Outcome::failure(RSL_OUTCOME_FAILED, error, true),
+                    Err(ReadError::TimedOut) => {}
+                    Err(error) => return error.into(),
+                }
+            }
+        })
+    })
+}
+
+/// Completes when this member knows of another leader than the one with the id known. The outcome names it. An empty text, there and
+/// here, means that there is an election. Since ABI 1.16.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_leader_changed(
+    replica: *const rsl_replica,
+    known: *const c_char,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), known = text(known)] {
+        let known = Some(known.trim()).filter(|id| !id.is_empty()).map(str::parse).transpose();
+        let known = known.map_err(|error| Fail::argument(format!("known: {error}")))?;
+        replica.spawn((done, ctx), async move |member| {
+            member.leader_changed(known).await.map(|leader| Outcome { leader: leader.map(Box::new), ..Outcome::default() })
+        })
+    })
+}
+
+/// What a member does, as the C ABI has it.
+pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_replica_progress {
+    rsl_replica_progress {
+        struct_size: size_of::<rsl_replica_progress>() as u32,
+        version: member.version(),
+        is_leader: member.is_leader().into(),
+        has_ended: now.has_ended.into(),
+        applied: now.applied.0,
+        run: now.run,
+    }
+}
+
+/// Completes with the progress of this member, as soon as that differs from known or the member has ended. Since ABI 1.16.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_progress_changed(
+    replica: *const rsl_replica,
+    known: *const rsl_replica_progress,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), known = sized(known)] {
+        replica.spawn((done, ctx), async move |member| {
+            let fields = |of: &rsl_replica_progress| (of.version, of.is_leader, of.applied, of.run);
+            let mut progress = bindings::progress(&member);
+            loop {
+                let seen = *progress.borrow_and_update();
+                let now = progress_of(&member, seen);
+                if seen.has_ended || fields(&now) != fields(&known) || progress.changed().await.is_err() {
+                    return Outcome { progress: Some(Box::new(now)), ..Outcome::default() };
+                }
+            }
+        })
+    })
+}
