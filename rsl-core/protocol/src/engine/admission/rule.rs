@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::wait::Wait;
 use super::{Admission, Answer, Loss};
-use crate::engine::context::Context;
+use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
@@ -201,7 +201,8 @@ impl Admission {
         window: &LogWindow,
         circumstances: Circumstances,
     ) -> Result<RareBranch, Wait> {
-        let Some(loss) = self.loss.as_ref().filter(|_| cx.is_member()) else {
+        // An inactive replica may have no list of its peers, so that nobody would seem to be silent.
+        let Some(loss) = self.loss.as_ref().filter(|_| cx.is_member() && cx.role != Role::Inactive) else {
             return Err(Wait::Membership);
         };
         if loss.known_from.is_some_and(|first| first <= cx.configuration.number) {

@@ -139,6 +139,18 @@ fn a_returning_member_remembers_that_it_returns() {
     assert_eq!((member.engine.return_mark(), member.engine.role()), (None, Role::Secondary));
 }
 
+/// It has asked nobody, and its next start may be with a build that does not differ [HARD-395].
+#[test]
+fn a_member_that_starts_with_a_difference_stays_in_doubt() {
+    let (set, held) = (configuration(1..=3), at(3, 2, 2));
+    let disk = Recovered { relearn: Some(Promise::all_lost(1)), ..recovered(&set, held, held.ballot) };
+    let mut member = replica(1, disk.clone());
+    member.engine = Engine::open(settings(1), disk.into(), 1, member.now);
+    member.give(vec![Event::Differs]);
+    member.wait(5 * SECOND);
+    assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(1)));
+}
+
 /// A Prepare that comes a moment too early is answered when the directory may vote [HARD-395].
 #[test]
 fn an_early_prepare_is_kept() {
