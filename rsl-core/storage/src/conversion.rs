@@ -145,7 +145,8 @@ impl<'a> Conversion<'a> {
             }
         }
         let listing = Listing::read(&**self.disk, self.dir)?;
-        if listing.has(LEGACY_GUARD_FILE) && LegacyBarrier::find(&**self.disk, self.dir)?.is_none() {
+        // A file that cannot be read says nothing, so the guard stays then.
+        if listing.has(LEGACY_GUARD_FILE) && matches!(LegacyBarrier::find(&**self.disk, self.dir), Ok(None)) {
             plan.changes.push(Change::Guard);
         }
         if !self.changes_history() {

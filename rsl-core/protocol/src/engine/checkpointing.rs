@@ -52,6 +52,8 @@ pub(super) struct Checkpointing {
     wished: Option<Decree>,
     /// The primary has said that it is this secondary's turn to save.
     has_turn: bool,
+    /// It has used its turn, and has yet to tell the primary. A member that always has a save due would keep the turn for ever.
+    gives_turn_back: bool,
     /// The oldest save runs beside the execution.
     is_aside: bool,
     /// The saves that the application is working on, in order.
@@ -93,6 +95,7 @@ impl Checkpointing {
             pending: None,
             wished: None,
             has_turn: false,
+            gives_turn_back: false,
             is_aside: false,
             saving: VecDeque::new(),
             held_at: None,
@@ -196,13 +199,11 @@ impl Checkpointing {
         self.is_aside = true;
     }
 
-    pub(super) const fn on_turn_to_save(&mut self, has_turn: bool) {
-        self.has_turn = has_turn;
-    }
-
-    /// Whether this replica saves a checkpoint, or would if it were its turn.
-    pub(super) fn wants_turn(&self, cx: &Context) -> bool {
-        let is_due = self.wanted_save(cx.now).is_some_and(|at| at <= cx.passed);
+    /// Takes the word of a heartbeat. Returns whether this replica saves a checkpoint, or would if it were its turn.
+    pub(super) fn on_turn_to_save(&mut self, cx: &Context, has_turn: bool) -> bool {
+        let gives_back = std::mem::take(&mut self.gives_turn_back);
+        self.has_turn = has_turn && !gives_back;
+        let is_due = !gives_back && self.wanted_save(cx.now).is_some_and(|at| at <= cx.passed);
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving())
     }
 
@@ -326,7 +327,7 @@ impl Checkpointing {
     /// The oldest save has ended. Returns its checkpoint, if it has made one.
     pub(super) fn end_save(&mut self, cx: &Context, outcome: SaveOutcome) -> Option<CheckpointInfo> {
         self.saving.pop_front();
-        (self.is_aside, self.has_turn) = (false, false);
+        (self.is_aside, self.gives_turn_back) = (false, std::mem::take(&mut self.has_turn));
         match outcome {
             SaveOutcome::Done { decree, size } => {
                 self.pending.take_if(|pending| pending.at <= decree);

@@ -186,6 +186,8 @@ impl Membership {
 
     /// Invites a member that answers from a defunct configuration, when the status rounds have led nowhere for two election
     /// delays. It would ask for an invitation at a vote or Prepare, but without it there may be no majority for one [HARD-396].
+    /// A secondary also invites it while a long vote is on its way: an invitation of the primary would wait behind that vote, and
+    /// name a checkpoint that is gone by then.
     pub(super) fn invite_again(
         &mut self,
         cx: &Context,
@@ -194,11 +196,17 @@ impl Membership {
         checkpoints: &Checkpointing,
         member: MemberId,
     ) {
-        if cx.role != Role::Initializing {
-            return;
-        }
-        let since = *self.lacks_members_since.get_or_insert(cx.now);
-        if cx.now.since(since) >= 2 * cx.election_delay {
+        let is_due = match cx.role {
+            Role::Initializing => {
+                cx.now.since(*self.lacks_members_since.get_or_insert(cx.now)) >= 2 * cx.election_delay
+            }
+            Role::Secondary => {
+                let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
+                moved_at.is_some_and(|at| cx.now.since(at) < cx.election_delay)
+            }
+            Role::Inactive | Role::Preparing | Role::Primary => false,
+        };
+        if is_due {
             out.send(
                 cx,
                 Destination::Peer(member),

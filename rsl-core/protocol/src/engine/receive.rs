@@ -385,7 +385,7 @@ impl Engine {
         if heartbeat.chosen > Decree::ZERO {
             self.window.hear_chosen(Position::new(heartbeat.chosen, self.cx.promised));
         }
-        self.checkpoints.on_turn_to_save(heartbeat.may_save);
+        let wants_to_save = self.checkpoints.on_turn_to_save(&self.cx, heartbeat.may_save);
         if self.cx.role != Role::Secondary {
             return;
         }
@@ -395,7 +395,7 @@ impl Engine {
             at: heartbeat.at,
             durable_decree: if is_idle { heartbeat.accepted } else { Decree::ZERO },
             lease: self.lease.grant(&self.cx, heartbeat.asks_for_lease),
-            wants_to_save: self.checkpoints.wants_turn(&self.cx),
+            wants_to_save,
             payload: self.acceptor.payload(),
             period: Some(self.cx.heartbeat_period()),
             executed: (!self.cx.lacks_state && !self.checkpoints.stops_execution())

@@ -98,3 +98,18 @@ fn a_start_corrects_the_guard() {
         assert!(restored.notes.is_empty(), "the guard is no foreign file: {:?}", restored.notes);
     }
 }
+
+/// A state of this length may be a pointer to a store, and its damaged block does not say whether it is.
+#[test]
+fn a_damaged_checkpoint_keeps_the_guard_and_does_not_stop_a_conversion() {
+    let disk = disk();
+    checkpoint(&disk, 5, vote_of(ProtocolVersion::V6, 6, 1), ballot(1), &[0; 32]);
+    let mut bytes = disk.get(&path("5.codex")).unwrap();
+    let in_state = bytes.len() - 20;
+    bytes[in_state] ^= 1;
+    disk.put(&path("5.codex"), &bytes);
+    disk.put(&path(LEGACY_GUARD_FILE), b"");
+    LegacyBarrier::find(&disk, &root()).unwrap_err();
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    assert_eq!(crate::Conversion::new(&shared, &root()).plan().unwrap().changes(), [""; 0]);
+}
