@@ -77,7 +77,7 @@ pub fn key<A: Replicable>(
     key: &[u8],
     retention: Duration,
 ) -> Result<Key, WriteError> {
-    super::keys::key_of(key, retention, member.0.key_memory)
+    member.key(key, retention)
 }
 
 /// The second half.
@@ -101,6 +101,17 @@ pub async fn next<A: Replicable>(
     stream: &mut Stream<A>,
 ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
     stream.next_with_answer().await
+}
+
+/// Whether a [subscription](Replicated::subscribe) can continue at this position, as far as it is not too old.
+///
+/// # Errors
+/// When the replica has ended.
+pub async fn has_reached<A: Replicable>(
+    member: &Replicated<A>,
+    position: Position,
+) -> Result<bool, ReadError> {
+    member.has_reached(position).await
 }
 
 /// Like [`Replicated::watch`], for a caller that borrows only for a moment.

@@ -12,7 +12,8 @@ const LONGEST_KEY: usize = 1024;
 /// The clocks of the members may differ by this much, so a request with a shorter retention could be too old when it arrives.
 const SHORTEST_RETENTION: Duration = Duration::from_secs(1);
 
-pub(super) fn key_of(key: &[u8], retention: Duration, memory: u64) -> Result<Key, WriteError> {
+/// The hash of a key, and its retention in microseconds.
+fn encoded(key: &[u8], retention: Duration) -> Result<([u64; 2], u64), WriteError> {
     let invalid = |why: String| Err(WriteError::Invalid(io::Error::new(io::ErrorKind::InvalidInput, why)));
     if key.is_empty() {
         return invalid("its key is empty".to_owned());
@@ -25,12 +26,13 @@ pub(super) fn key_of(key: &[u8], retention: Duration, memory: u64) -> Result<Key
     let digest = Sha256::digest(key);
     let (words, _) = digest.as_chunks();
     let retention = u64::try_from(retention.max(SHORTEST_RETENTION).as_micros()).unwrap_or(u64::MAX);
-    Ok(Key { hash: [words[0], words[1]].map(u64::from_le_bytes), retention, memory })
+    Ok(([words[0], words[1]].map(u64::from_le_bytes), retention))
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes. For `retention` after the
-    /// command was applied, and for a second at least, a repeat at any member gets the first answer. Later the key counts as new.
+    /// Like [`write_once_anywhere`](Self::write_once_anywhere), with an idempotency key of 1 to 1,024 bytes. For `retention` from the
+    /// start of the first call, and for a second at least, a repeat at any member gets the first answer. Later the key counts as new.
+    /// A repeat counts when it reaches the log, so the retention has to cover the timeouts of all attempts.
     ///
     /// All members must run this release or a later one. After the first such write, an earlier release cannot follow the set any more.
     ///
@@ -51,8 +53,12 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let key = key_of(key.as_ref(), retention, self.0.key_memory)?;
-        self.forward(Kind::Keyed(key), command, timeout).await
+        self.forward(Kind::Keyed(self.key(key.as_ref(), retention)?), command, timeout).await
+    }
+
+    pub(super) fn key(&self, key: &[u8], retention: Duration) -> Result<Key, WriteError> {
+        let (hash, retention) = encoded(key, retention)?;
+        Ok(self.0.machine.core.key(hash, retention, self.0.key_memory))
     }
 }
 
@@ -63,8 +69,8 @@ mod tests {
     /// Members of different releases have to agree on it.
     #[test]
     fn the_hash_is_the_beginning_of_sha_256() {
-        let key = key_of(b"abc", Duration::from_millis(1), 0).unwrap();
-        assert_eq!(key.hash.map(u64::swap_bytes), [0xba78_16bf_8f01_cfea, 0x4141_40de_5dae_2223]);
-        assert_eq!(key.retention, 1_000_000);
+        let (hash, retention) = encoded(b"abc", Duration::from_millis(1)).unwrap();
+        assert_eq!(hash.map(u64::swap_bytes), [0xba78_16bf_8f01_cfea, 0x4141_40de_5dae_2223]);
+        assert_eq!(retention, 1_000_000);
     }
 }

@@ -179,7 +179,8 @@ impl Clients {
         let mut numbers = [0; 5];
         from.read_u64_into::<LE>(&mut numbers)?;
         let [retention, memory, fingerprint, time, length] = numbers;
-        let (key, time) = ((Key { hash, retention, memory }, fingerprint), Time(time));
+        let turned_back = self.keys.turned_back();
+        let (key, time) = ((Key { hash, retention, memory, turned_back }, fingerprint), Time(time));
         let answer = read_bytes(length, u64::MAX, from)?;
         if self.keys.find(key, time, time).is_some() {
             return Err(io::Error::other("the note of an idempotency key does not fit the earlier ones"));
@@ -311,7 +312,7 @@ pub(super) fn write_records(
 
 /// The record of a key that a batch of this time has applied, for the notes of a store.
 pub(super) fn write_key(
-    (Key { hash: [first, second], retention, memory }, fingerprint): (Key, u64),
+    (Key { hash: [first, second], retention, memory, .. }, fingerprint): (Key, u64),
     time: Time,
     answer: Option<&[u8]>,
     into: &mut dyn Write,

@@ -38,6 +38,10 @@ impl Keys {
         self.is_on
     }
 
+    pub(super) const fn turned_back(&self) -> u64 {
+        self.ahead
+    }
+
     const fn clock(&self, time: Time) -> u64 {
         time.0.saturating_add(self.ahead)
     }
@@ -56,14 +60,14 @@ impl Keys {
         written: Time,
         time: Time,
     ) -> Option<Result<&[u8], NoAnswer>> {
-        let now = self.clock(time);
+        let (now, written) = (self.clock(time), written.0.saturating_add(key.turned_back));
         match self.known.get(&key.hash).filter(|(until, _)| now < *until) {
             Some((_, first)) if *first != fingerprint => Some(Err(NoAnswer::OtherCommand)),
             Some((until, _)) => {
                 Some(self.answered.get(&(*until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
             }
             // An earlier copy of it may have been applied and forgotten.
-            None if written.0.saturating_add(key.retention) <= time.0 => Some(Err(NoAnswer::KeyExpired)),
+            None if written.saturating_add(key.retention) <= now => Some(Err(NoAnswer::KeyExpired)),
             None => self.is_full(key, now).then_some(Err(NoAnswer::KeysFull)),
         }
     }
@@ -142,7 +146,7 @@ mod tests {
 
     /// It is kept for 10 microseconds, in a table for two keys.
     const fn key(number: u64) -> (Key, u64) {
-        (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST }, 7)
+        (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST, turned_back: 0 }, 7)
     }
 
     /// [V7-62]
@@ -171,8 +175,11 @@ mod tests {
         let mut keys = Keys::default();
         keys.remember(key(1), Time(1000), Some(b"one"));
         keys.turn_back(1005 - 50);
-        assert!(keys.find(key(1), Time(54), Time(54)).is_some());
-        assert!(keys.find(key(1), Time(55), Time(55)).is_none());
+        let later = (Key { turned_back: keys.turned_back(), ..key(1).0 }, 7);
+        assert_eq!(keys.find(later, Time(54), Time(54)), Some(Ok(&b"one"[..])));
+        assert_eq!(keys.find(later, Time(55), Time(55)), None);
+        // A late copy of the first request brings its time with it.
+        assert_eq!(keys.find(key(1), Time(1000), Time(1000)), Some(Err(NoAnswer::KeyExpired)));
     }
 
     #[test]

@@ -48,6 +48,9 @@ pub struct Key {
     pub retention: u64,
     /// The bytes that all keys may take with their answers.
     pub memory: u64,
+    /// By how many microseconds operators had taken the set's time back, as far as the writer knew. Without it, a request from
+    /// before such a reset would never count as too old.
+    pub turned_back: u64,
 }
 
 /// A time of the log, in microseconds since 1970.
@@ -169,8 +172,9 @@ impl Kind {
         match self {
             Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),
             Kind::Version(version) => into.put_u64_le(version.into()),
-            Kind::Keyed(Key { hash: [first, second], retention, memory }) => {
-                [first, second, retention, memory].into_iter().for_each(|number| into.put_u64_le(number));
+            Kind::Keyed(Key { hash: [first, second], retention, memory, turned_back }) => {
+                let numbers = [first, second, retention, memory, turned_back];
+                numbers.into_iter().for_each(|number| into.put_u64_le(number));
             }
             Kind::Skip(at) => {
                 into.put_slice(&[SKIP, &at.decree.0.to_le_bytes(), &at.index.to_le_bytes()].concat())
@@ -257,9 +261,12 @@ impl Request<'_> {
             COMMAND => Kind::Command,
             NUMBERED => Kind::Numbered(RequestId { client: number()?, number: number()? }),
             CHECKED => Kind::Checked(RequestId { client: number()?, number: number()? }),
-            KEYED => {
-                Kind::Keyed(Key { hash: [number()?, number()?], retention: number()?, memory: number()? })
-            }
+            KEYED => Kind::Keyed(Key {
+                hash: [number()?, number()?],
+                retention: number()?,
+                memory: number()?,
+                turned_back: number()?,
+            }),
             CHECKPOINT => Kind::Checkpoint,
             ALARM => Kind::Alarm,
             VERSION => Kind::Version(u32::try_from(number()?).unwrap_or(u32::MAX)),
@@ -304,9 +311,9 @@ mod tests {
             (Kind::Version(7), None, b"\x05\x07\0\0\0\0\0\0\0x"),
             (Kind::ResetTime, Some(Time(3)), b"\x86\x03\0\0\0\0\0\0\0x"),
             (
-                Kind::Keyed(Key { hash: [1, 2], retention: 4, memory: 5 }),
+                Kind::Keyed(Key { hash: [1, 2], retention: 4, memory: 5, turned_back: 6 }),
                 Some(Time(3)),
-                &[b"\x87", [3, 1, 2, 4, 5].map(u64::to_le_bytes).as_flattened(), b"x"].concat()[..],
+                &[b"\x87", [3, 1, 2, 4, 5, 6].map(u64::to_le_bytes).as_flattened(), b"x"].concat()[..],
             ),
             (Kind::Alarm, Some(Time(3)), b"\x83\x03\0\0\0\0\0\0\0x"),
             (

@@ -7,7 +7,7 @@ use rsl_core_protocol::types::Instant;
 
 use super::batch::{forgotten, repeated};
 use super::clients::MAX_CLIENTS;
-use super::{Application, Core, Kind, NoAnswer, RequestId, Time};
+use super::{Application, Core, Key, Kind, NoAnswer, RequestId, Time};
 use crate::{Refused, ServiceState};
 
 /// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
@@ -105,6 +105,11 @@ impl<A: Application> Core<A> {
         }
         let (own, now) = clocks();
         service.time(own, now).map(Some).ok_or(TooEarly::Clocks)
+    }
+
+    /// The key of a request that is about to be written.
+    pub fn key(&self, hash: [u64; 2], retention: u64, memory: u64) -> Key {
+        Key { hash, retention, memory, turned_back: self.clients().keys.turned_back() }
     }
 
     /// Calls `submit` if a request of [`Kind::Numbered`] may enter the log. It comes with its [`Application::fingerprint`]. The caller holds one of the [`NUMBERED_SLOTS`].

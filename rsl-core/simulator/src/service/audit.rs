@@ -130,13 +130,17 @@ impl Audit {
         (at, time): (Position, Time),
         done: &Done<Vec<u8>>,
     ) -> Check {
-        let (fingerprint, undone) = (fingerprint(request.command), self.resets.range(..=at.decree));
+        // The resets count from the first key on.
+        let (fingerprint, first) =
+            (fingerprint(request.command), self.keys.keys().map(|(_, at)| at.decree).min());
+        let undone =
+            self.resets.range(..=at.decree).filter(|(decree, _)| first.is_some_and(|first| first < **decree));
         let now = time.0 + undone.map(|(_, by)| by).sum::<u64>();
         let kept = |key: u64| {
             let last = self.keys.range((key, Position::default())..(key, at)).next_back();
             last.map(|(_, last)| last).filter(|(until, ..)| now < *until)
         };
-        let is_old = request.time.unwrap_or_default().0 + key.retention <= time.0;
+        let is_old = request.time.unwrap_or_default().0 + key.turned_back + key.retention <= now;
         let due = match kept(key.hash[0]) {
             Some((_, answer, first)) if *first == fingerprint => Some(Ok(answer.clone())),
             Some(_) => Some(Err(NoAnswer::OtherCommand)),

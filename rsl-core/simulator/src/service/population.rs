@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Admission, Done, Failure, KEY_COST, Key, Kind, Next, Position, Request, RequestId, Retries, Time,
-    TooEarly,
+    Admission, Done, Failure, KEY_COST, Kind, Next, Position, Request, RequestId, Retries, Time, TooEarly,
 };
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
@@ -188,7 +187,7 @@ impl Population {
         let time = core.admit((0, true), shared, || (self.wall_time(node, at.now), local)).ok()?;
         let retention = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
-        Some((Kind::Keyed(Key { hash: [self.rng.below(KEYS), 0], retention, memory }), time))
+        Some((Kind::Keyed(core.key([self.rng.below(KEYS), 0], retention, memory)), time))
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.
