@@ -81,7 +81,7 @@ struct RequestId {
 // A command that was applied.
 template <class Command> struct Applied {
     Position position;
-    Time time;                       // That of its batch, or the beginning of 1970 for a state that keeps no time.
+    Time time;                       // That of its batch. It advances with each command only for a state that keeps time.
     std::optional<Command> command;  // It is empty if the state got only the time.
 };
 
@@ -1020,6 +1020,17 @@ template <class T> class Relayed final : public Pending<T> {
 
 template <class Executor, class Function> using Posts = decltype(post(lvalue<Executor>(), std::declval<Function>()));
 
+template <class Executor> using Guards = decltype(make_work_guard(lvalue<Executor>()));
+
+// While the result exists, a context of asio does not run out of work. The argument leads to asio's make_work_guard.
+template <class Executor> std::shared_ptr<void> count_as_work([[maybe_unused]] Executor& executor) {
+    if constexpr (compiles<void, Guards, Executor>) {
+        return std::make_shared<Guards<Executor>>(make_work_guard(executor));
+    } else {
+        return nullptr;
+    }
+}
+
 // Has an executor run a function. The arguments lead to asio's post.
 template <class Executor, class Function> void run_on(Executor& executor, Function function) {
     if constexpr (std::is_invocable_v<Executor&, Function>) {
@@ -1123,10 +1134,11 @@ public:
     }
 
     // Posts the callback to an executor: one of asio, an object with execute, or a function that takes a function. It must accept
-    // work for as long as the call is open.
+    // work for as long as the call is open, and gets the exceptions of the callback. For asio, the open call counts as work.
     template <class Executor, class Callback> void then(Executor executor, Callback callback) {
         static_assert(std::is_invocable_v<Callback&, Result<T>>, "rsl: the callback of then takes an rsl::Result of the call's value");
-        then([on = std::move(executor), function = std::move(callback)](Result<T> outcome) mutable {
+        auto guard = detail::count_as_work(executor);
+        then([work = std::move(guard), on = std::move(executor), function = std::move(callback)](Result<T> outcome) mutable {
             // Some executors copy their functions.
             auto both = std::make_shared<std::pair<Callback, Result<T>>>(std::move(function), std::move(outcome));
             detail::run_on(on, [both] { both->first(std::move(both->second)); });
@@ -1675,7 +1687,7 @@ public:
     Call<Answer> write_once(RequestId id, const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_ONCE, id, timeout);
     }
-    // Like write_once, with an idempotency key of 1 to 1,024 bytes. For the retention after the command was applied, a repeat at any
+    // Like write_once, with an idempotency key of 1 to 1,024 bytes. For the retention from the start of the first call, a repeat at any
     // member gets the first answer, and another command gets OtherCommand. KeysFull says that the setting key_memory is used up.
     Call<Answer> write_with_key(std::string_view key, std::chrono::milliseconds retention, const Command& command,
                                 Timeout timeout = std::chrono::seconds(30)) const {

@@ -462,8 +462,9 @@ rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Like rsl_replica_next. Without a position, or if this member no longer has that command, it works like rsl_replica_read instead, and
-// waits through elections. Give the position of each outcome to the next call, at any member. Since ABI 1.16.
+// Like rsl_replica_next. Without a position, or if this member no longer has that command or the set has not reached it, it works like
+// rsl_replica_read instead, and waits through elections. Give the position of each outcome to the next call, at any member.
+// Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           const struct rsl_position *from_or_null,
                                           uint32_t timeout_ms,

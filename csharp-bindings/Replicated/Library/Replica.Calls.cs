@@ -25,7 +25,7 @@ internal abstract partial class Replica
     {
         if (Starting is not null)
         {
-            return new(Readiness.Waits, "The member loads its state.");
+            return new(Readiness.Waits, "The member loads its state, or waits for a port that is in use.");
         }
         try
         {

@@ -32,6 +32,9 @@ internal abstract partial class Replica(Application application) : IReplicated
     /// <summary>Why the member has ended by itself.</summary>
     internal ReplicatedException? Fault => ended?.Exception?.InnerException as ReplicatedException;
 
+    /// <summary>Cancelled when the host begins to stop. Its web server would wait for the requests that stream a subscription.</summary>
+    internal CancellationToken HostStopping { get; init; }
+
     /// <summary>The start, while it is under way. A host runs beside a long one, and its calls wait for that.</summary>
     internal Task? Starting => handle is null && starting is { IsCompleted: false } start && !isDisposed ? start : null;
 

@@ -80,8 +80,8 @@ public static class ReplicatedExtensions
     }
 
     /// <summary>
-    /// Returns what a function reads from the state, and then each later command with its answer, without an end. Whenever this member
-    /// no longer has the next command, it returns the state again. It waits through elections.
+    /// Returns what a function reads from the state, and then each later command with its answer. Whenever this member no longer
+    /// has the next command, it returns the state again. It waits through elections, and ends only when the member's host begins to stop.
     /// </summary>
     /// <param name="member">The member.</param>
     /// <param name="read">It works as in ReadAsync. Name the type of its parameter, as in (Store store) => store.Count.</param>
@@ -97,13 +97,21 @@ public static class ReplicatedExtensions
     {
         ArgumentNullException.ThrowIfNull(read);
         (Replica replica, Binding<TCommand, TAnswer> binding) = (member.Replica, member.Replica.Typed<TCommand, TAnswer>());
+        using var either = CancellationTokenSource.CreateLinkedTokenSource(cancellationToken, replica.HostStopping);
         while (true)
         {
             Reader<TState, T> reader = new(read);
             ReadCall<((Applied<byte[]>[], Position), byte[]?[])> call = new(
                 replica.Application, reader, static (in outcome) => (Portion(in outcome), Answers(in outcome)));
-            ((Applied<byte[]>[] portion, Position next), byte[]?[] answers) =
-                await replica.Begin(call, (handle, context) => Subscribe(handle, from, context), cancellationToken).ConfigureAwait(false);
+            Task<((Applied<byte[]>[], Position), byte[]?[])> outcome =
+                replica.Begin(call, (handle, context) => Subscribe(handle, from, context), either.Token);
+            await ((Task)outcome).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+            cancellationToken.ThrowIfCancellationRequested();
+            if (replica.HostStopping.IsCancellationRequested)
+            {
+                yield break;
+            }
+            ((Applied<byte[]>[] portion, Position next), byte[]?[] answers) = await outcome.ConfigureAwait(false);
             if (reader.HasRead)
             {
                 yield return new(next, HasState: true, reader.Take(), default, HasAnswer: false, default);

@@ -60,7 +60,7 @@ public readonly record struct RequestId(ulong Client, ulong Number);
 
 /// <summary>An idempotency key, as a web client sends it.</summary>
 /// <param name="Bytes">It has 1 to 1,024 of them.</param>
-/// <param name="Retention">For how long after the command was applied a repeat gets the first answer.</param>
+/// <param name="Retention">For how long from the start of the first call a repeat gets the first answer.</param>
 public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpan Retention)
 {
     /// <summary>Takes the UTF-8 bytes of a text.</summary>
@@ -88,7 +88,7 @@ public readonly record struct WriteOptions
 
 /// <summary>A command that was applied.</summary>
 /// <param name="Position">Its place in the history.</param>
-/// <param name="Time">The time of its batch. A state that keeps no time has the beginning of 1970.</param>
+/// <param name="Time">The time of its batch. It advances with each command only for a state that keeps time.</param>
 /// <param name="HasCommand">False if the state got only the time, which it had asked for.</param>
 /// <param name="Command">The command, if there is one.</param>
 public readonly record struct Applied<TCommand>(

@@ -37,6 +37,7 @@ static class WebTests
         Check((await progress).AppliedDecree > before.AppliedDecree);
         var answers = await other.SubscribeAsync((Bank bank) => bank.Total, state.Next).Take(3).Select(update => update.Answer).ToArrayAsync();
         Equal("7 8 6", string.Join(' ', answers));
+        Check(await other.SubscribeAsync((Bank bank) => bank.Total, new Position(1UL << 40, 0)).FirstAsync() is { HasState: true, State: 6 });
 
         string? known = (await follower.LeaderChangedAsync(null))?.Id;
         Equal($"{leader}", known);
@@ -67,7 +68,9 @@ static class WebTests
         await start;
         Check(await write > 0 && await read == 5 && Applying.Current is null);
         Contains("rsl_replica_info", await client.GetStringAsync($"{url}/metrics"));
+        Task<int> updates = slow.SubscribeAsync((Slow _) => 0).CountAsync().AsTask();
         await app.StopAsync();
+        Check(await updates <= 1);
     }
 
     [Test]

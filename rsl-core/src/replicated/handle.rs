@@ -29,9 +29,6 @@ use crate::types::{Decree, MemberId, MemberSet};
 /// How long a member waits for the answers to its writes before it ends, and a leader for its successor.
 const HANDOVER: Duration = Duration::from_secs(10);
 
-/// The pause between two looks at who leads. A follower gets no callback for that.
-const LEADER_LOOK: Duration = Duration::from_millis(10);
-
 /// The member that leads the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
@@ -409,14 +406,13 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// When the replica has ended.
     pub async fn leader_changed(&self, known: Option<MemberId>) -> Result<Option<Leader>, ReadError> {
+        let mut signal = self.0.machine.leader.subscribe();
         while !self.has_ended() {
-            if self.0.replica.leader().map(|leader| leader.id) != known {
-                let leader = self.leader();
-                if leader.as_ref().map(|leader| leader.id) != known {
-                    return Ok(leader);
-                }
+            let leader = self.leader();
+            if leader.as_ref().map(|leader| leader.id) != known {
+                return Ok(leader);
             }
-            before(Instant::now() + LEADER_LOOK, std::future::pending::<()>()).await;
+            signal.changed().await.map_err(|_| ReadError::Stopped)?;
         }
         Err(ReadError::Stopped)
     }

@@ -57,6 +57,8 @@ pub(super) struct Machine<A: Replicable> {
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) watchers: Watchers,
+    /// Signals each event that can change whom this member takes for the leader.
+    pub(super) leader: watch::Sender<()>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
     /// It is dropped last, so a test set can tell when the application has closed its store.
@@ -84,6 +86,7 @@ impl<A: Replicable> Machine<A> {
             ends_calls: None,
             calls: Arc::default(),
             watchers: Watchers::default(),
+            leader: watch::Sender::default(),
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
             #[cfg(feature = "testing")]
@@ -275,6 +278,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         // A store or a copy may be ahead of the execution.
         let applied = applied.max(self.core.state().decree());
         self.change_progress(|progress| (progress.run, progress.applied) = (run, applied));
+        self.leader_may_differ();
         loaded.is_ok()
     }
 
@@ -323,6 +327,10 @@ impl<A: Replicable> StateMachine for Machine<A> {
         self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
     }
 
+    fn leader_may_differ(&self) {
+        self.leader.send_replace(());
+    }
+
     fn abort_at_once(&self, why: Refused, cookie: Cookie) -> bool {
         self.abort_request(why, cookie);
         true
@@ -357,6 +365,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
             self.end_term();
         }
         self.change_progress(|progress| progress.is_leader = is_primary);
+        self.leader_may_differ();
     }
 
     fn notify_primary_recovered(&self) {
@@ -369,6 +378,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         self.numbered_slots.close();
         self.alarm.iter().for_each(|alarm| alarm.end());
         self.change_progress(|progress| (progress.is_leader, progress.has_ended) = (false, true));
+        self.leader_may_differ();
         self.end_term();
     }
 }

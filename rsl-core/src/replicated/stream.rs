@@ -15,7 +15,7 @@ use crate::node::replicated::AppliedDecree;
 pub struct Applied<Command> {
     /// Its place in the history.
     pub position: Position,
-    /// The time of its batch. An application that keeps no time has the beginning of 1970.
+    /// The time of its batch. It advances with each command only for an application that keeps time.
     pub time: SystemTime,
     /// `None`: the application got only the time, which it had asked for.
     pub command: Option<Command>,

@@ -32,6 +32,11 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     /// # Errors
     /// When the replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
+        if let Some(from) = self.position()
+            && !self.member.has_reached(from).await?
+        {
+            self.stream = None;
+        }
         if let Some(stream) = &mut self.stream {
             match stream.next_with_answer().await {
                 Ok((applied, answer)) => {
@@ -62,12 +67,22 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
 
 impl<A: Replicable> Replicated<A> {
     /// Yields what `read` makes of the state, and then each later command with its answer. With the position of an earlier subscription
-    /// it continues that one. Whenever this member no longer has the next command, it yields the state again.
+    /// it continues that one. Whenever this member no longer has the next command, it yields the state again. So it does for a position
+    /// that the set has not reached, which may be from before a restore.
     pub fn subscribe<State, Read: FnMut(&A) -> State>(
         &self,
         from: Option<Position>,
         read: Read,
     ) -> Subscription<A, Read> {
         Subscription { member: self.clone(), read, stream: from.map(|from| self.stream(from)) }
+    }
+
+    /// Whether the set has applied all decrees before this position. Only a member that has not done so itself asks the others.
+    pub(super) async fn has_reached(&self, position: Position) -> Result<bool, ReadError> {
+        let is_reached = || position.decree <= self.0.replica.current_sequence_number().next();
+        if !is_reached() {
+            self.ready().await?;
+        }
+        Ok(is_reached())
     }
 }

@@ -58,8 +58,9 @@ pub unsafe extern "C" fn rsl_replica_next(
     })
 }
 
-/// Like rsl_replica_next. Without a position, or if this member no longer has that command, it works like rsl_replica_read instead, and
-/// waits through elections. Give the position of each outcome to the next call, at any member. Since ABI 1.16.
+/// Like rsl_replica_next. Without a position, or if this member no longer has that command or the set has not reached it, it works like
+/// rsl_replica_read instead, and waits through elections. Give the position of each outcome to the next call, at any member.
+/// Since ABI 1.16.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.
@@ -77,7 +78,9 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
         let from = unsafe { from_or_null.as_ref() }.map(|from| Position::from(*from));
         let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
         replica.spawn((done, ctx), async move |member| {
-            if let Some(from) = from {
+            if let Some(from) = from
+                && bindings::has_reached(&member, from).await == Ok(true)
+            {
                 match portion(&member, from, timeout_ms).await {
                     Err(StreamError::FellBehind { .. }) => {}
                     result => return Outcome::from(result),
@@ -119,7 +122,7 @@ pub unsafe extern "C" fn rsl_replica_leader_changed(
 /// What a member does, as the C ABI has it.
 pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_replica_progress {
     rsl_replica_progress {
-        struct_size: size_of::<rsl_replica_progress>() as u32,
+        struct_size: u32::try_from(size_of::<rsl_replica_progress>()).unwrap_or(0),
         version: member.version(),
         is_leader: member.is_leader().into(),
         has_ended: now.has_ended.into(),

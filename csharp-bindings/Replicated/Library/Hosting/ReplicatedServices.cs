@@ -77,7 +77,8 @@ public static class ReplicatedServices
             {
                 settings["StopHost"] = null;
             }
-            return new HostedMember<TState>(new(application(provider, settings)), settings, host);
+            CancellationToken stopping = provider.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default;
+            return new HostedMember<TState>(new(application(provider, settings)) { HostStopping = stopping }, settings, host);
         });
         services.AddSingleton<IReplicated<TState>>(static provider => provider.GetRequiredService<HostedMember<TState>>().Replica);
         services.AddSingleton<IHostedService>(static provider => provider.GetRequiredService<HostedMember<TState>>());

@@ -200,7 +200,10 @@ file static class Later
         Task start, Replica replica, TCommand command, WriteOptions options, CancellationToken token)
     {
         options = options with { Key = options.Key is IdempotencyKey key ? key with { Bytes = key.Bytes.ToArray() } : null };
-        await start.WaitAsync(options.Timeout ?? TimeSpan.FromSeconds(30), token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        (TimeSpan timeout, long begun) = (options.Timeout ?? TimeSpan.FromSeconds(30), System.Diagnostics.Stopwatch.GetTimestamp());
+        await start.WaitAsync(timeout, token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        TimeSpan left = timeout - System.Diagnostics.Stopwatch.GetElapsedTime(begun);
+        options = timeout > TimeSpan.Zero ? options with { Timeout = left > TimeSpan.Zero ? left : TimeSpan.Zero } : options;
         return token.IsCancellationRequested ? throw new WriteCanceledException(isNotExecuted: true, token)
             : !start.IsCompleted ? throw Errors.OfWrite(Failure.NotTaken, isNotExecuted: true, "The member still loads its state.")
             : await WriteCall<TCommand, TAnswer>.Start(replica, command, options, token).ConfigureAwait(false);

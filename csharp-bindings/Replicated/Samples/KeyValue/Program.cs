@@ -12,7 +12,8 @@ var store = app.Services.GetRequiredService<IReplicated<Store>>();
 // 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied.
 app.UseExceptionHandler(new ExceptionHandlerOptions
 {
-    StatusCodeSelector = error => (error as ReplicatedException)?.Advice switch { Advice.Retry => 503, Advice.Refused => 422, Advice.Unknown => 504, _ => 500 },
+    StatusCodeSelector = error => error is not ReplicatedException known ? 500
+        : known.Advice == Advice.Unknown ? 504 : known.Advice == Advice.Retry || known.Failure == Failure.Stopped ? 503 : 422,
     ExceptionHandler = _ => Task.CompletedTask,
 });
 app.MapReplicated();

@@ -138,6 +138,10 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that all requests of the decree are executed.
     fn after_execute(&self) {}
 
+    /// The role of the replica or its hint of the primary has changed. This runs on the thread of the loop, and must not wait.
+    #[doc(hidden)]
+    fn leader_may_differ(&self) {}
+
     /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must
     /// not wait. With `false`, [`abort_request`](Self::abort_request) follows in its turn.
     #[doc(hidden)]

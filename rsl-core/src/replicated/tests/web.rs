@@ -100,6 +100,8 @@ async fn a_subscription_has_answers_and_reads_the_state_again_when_it_falls_behi
         set.write(&format!("{key}={}", "x".repeat(15_000))).await;
     }
     assert_eq!(second.next().await, Ok(Update::State(3)));
+    let unreached = Position { decree: crate::types::Decree(1 << 40), index: 0 };
+    assert_eq!(member.subscribe(Some(unreached), read).next().await, Ok(Update::State(3)));
     member.shutdown().await;
     assert_eq!(second.next().await, Err(ReadError::Stopped));
 }
