@@ -80,9 +80,8 @@ pub async fn start(
             _ => Settings::joining(own, member(id, set)?),
         };
         let tls = if who == Library::RslTls { tls(dir)? } else { Tls::plain() };
-        // The peers apply on the thread of their protocol, too.
-        let settings = settings.setup(|setup| setup.apply_on_loop(true));
         let settings = settings.setup(move |setup| match who {
+            Library::RslOnLoop => setup.apply_on_loop(true),
             Library::RslTls => setup.tls(tls.clone()),
             Library::RslLeaseReads => setup.read_lease(LEASE),
             _ if sets > 1 => setup.journal(&journal),
@@ -118,10 +117,11 @@ impl Caller for Client {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
         let (counter, command) = (&self.counter, || payload(number, self.size));
         let written = match self.who {
-            Library::RslAsync | Library::RslTls => counter.write(&command()).await,
+            Library::RslAsync | Library::RslOnLoop | Library::RslTls => counter.write(&command()).await,
             Library::RslForwarded => counter.write_anywhere(&command(), STUCK).await,
             Library::RslMany => {
-                let commands: Vec<_> = std::iter::repeat_with(command).take(self.many).collect();
+                let of_call = |place| payload(number * MANY as u64 + place, self.size);
+                let commands: Vec<_> = (0..self.many as u64).map(of_call).collect();
                 counter.write_many(&commands).await.map(|answers| answers[0])
             }
             _ => return counter.read(|counter| counter.0).await.map_err(|error| error.to_string()),

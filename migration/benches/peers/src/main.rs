@@ -5,12 +5,14 @@
 //! |---|---|---|---|
 //! | `rsl` | one thread, callbacks | TCP over loopback, three processes | requests on a majority, one fdatasync per vote |
 //! | `rsl-v6` | the same | the same | the same, appended, with one vote in flight: the defaults of ported services |
-//! | `rsl-async` | tasks that await `Replicated::write` | the same | like `rsl` |
+//! | `rsl-async` | tasks that await `Replicated::write`, with the defaults of a new service | the same | like `rsl` |
+//! | `rsl-on-loop` | the same, with `apply_on_loop` | the same | like `rsl` |
 //! | `rsl-tls` | the same | the same, with TLS | like `rsl` |
 //! | `rsl-many` | tasks that await `write_many` with 64 commands | the same | like `rsl` |
 //! | `rsl-forwarded` | tasks that await `write_anywhere` at a follower | the same | like `rsl` |
 //! | `raft`, 0.7 | one thread | the same | entries and hard state on a majority, one fdatasync per `Ready` |
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
+//! | `raft-async`, `omnipaxos-async` | tasks that await each write | the same | like `raft` and `omnipaxos` |
 //! | `openraft`, 0.10 | tasks | the same | entries and votes on a majority, one fdatasync for all appends that wait |
 //! | `floor` | one thread | one round trip over TCP, two processes | requests on the second node only, one fdatasync for all that wait |
 //!
@@ -40,6 +42,7 @@ mod openraft_peer;
 mod pauses;
 mod picture;
 mod raft_peer;
+mod ratio;
 mod report;
 mod rsl_peer;
 mod summary;
@@ -55,9 +58,10 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum as _};
-use client::{STUCK, Sample, closed_loop};
+use client::{STUCK, Sample, closed_loop, payload};
 use mesh::{Mesh, Submit};
 use report::Row;
+use tasks::Caller;
 use wal::Wal;
 
 /// Measure rsl beside other replication libraries.
@@ -76,11 +80,14 @@ struct Args {
     #[arg(long, value_delimiter = ',', default_value = "16,100,1024")]
     size: Vec<usize>,
     /// Seconds per measurement.
-    #[arg(long, default_value_t = 3)]
-    seconds: u64,
+    #[arg(long, default_value = "3", value_parser = seconds)]
+    seconds: Duration,
     /// Rounds. Each one measures all loads and libraries once, so that a slow minute of the machine hits all alike.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// The summary adds rounds to a row until its ratio is known within 10 %, up to this many.
+    #[arg(long, default_value_t = 30, requires = "summary")]
+    most_rounds: u32,
     /// What is measured. Writes are compared with the first that writes, reads with the first that reads.
     #[arg(long, value_delimiter = ',', default_values_t = Library::value_variants().to_vec())]
     who: Vec<Library>,
@@ -102,6 +109,10 @@ struct Args {
     /// The program of the example http-store, optimised, for the summary.
     #[arg(long, default_value = "rsl-core/examples/http-store/target/release/http-store")]
     http_store: PathBuf,
+}
+
+fn seconds(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
 /// The parameters of a closed-loop or open-loop load with one request size.
@@ -138,14 +149,17 @@ enum Library {
     Rsl,
     RslV6,
     RslAsync,
+    RslOnLoop,
     RslTls,
     RslMany,
     RslForwarded,
     RslReads,
     RslLeaseReads,
     Raft,
+    RaftAsync,
     RaftReads,
     Omnipaxos,
+    OmnipaxosAsync,
     Openraft,
     OpenraftReads,
     Floor,
@@ -186,11 +200,9 @@ fn main() -> ExitCode {
     // this setting. Other systems have no such file.
     let _ = std::fs::write("/proc/self/timerslack_ns", "1");
     delay::DELAY.get_or_init(|| Duration::from_millis(args.delay_ms));
-    match if args.summary { summary::run(&args) } else { run(&args) } {
-        Ok(table) => {
-            println!("{table}");
-            if HAS_FAILED.load(Ordering::Relaxed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
-        }
+    match if args.summary { summary::run(&args) } else { run(&args).map(|table| println!("{table}")) } {
+        Ok(()) if HAS_FAILED.load(Ordering::Relaxed) => ExitCode::FAILURE,
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("peers: {error}");
             ExitCode::FAILURE
@@ -207,7 +219,7 @@ impl Args {
     fn loads(&self) -> Vec<Load> {
         let is_default = self.inflight.is_empty() && self.rate.is_empty();
         let windows = if is_default { &[1, 16, 64, 256, 1024, 4096] } else { &self.inflight[..] };
-        let duration = Duration::from_secs(self.seconds);
+        let duration = self.seconds;
         let of_size = |&size| {
             let closed = windows.iter().map(|&inflight| (inflight, None));
             let open = self.rate.iter().map(|&rate| (0, Some(rate)));
@@ -241,12 +253,18 @@ impl Library {
         )
     }
 
+    /// Whether the library has no network of its own, and runs on a [`Mesh`].
+    const fn is_on_mesh(self) -> bool {
+        use Library::{Floor, Omnipaxos, OmnipaxosAsync, Raft, RaftAsync, RaftReads};
+        matches!(self, Raft | RaftAsync | RaftReads | Omnipaxos | OmnipaxosAsync | Floor)
+    }
+
     /// Runs a node other than the first, until the first one exits.
     fn join(self, id: u64, sets: u16, ports: &[u16], dir: &Path) -> Result<(), Box<dyn Error>> {
         match self {
             Library::Rsl | Library::RslV6 => Ok(rsl_peer::run(id, self, dir)?),
             Library::Openraft | Library::OpenraftReads => openraft_peer::run(id, dir),
-            Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {
+            _ if self.is_on_mesh() => {
                 let wal = self.wal(id, dir)?;
                 Ok(self.run(Mesh::join(id, ports)?, wal, channel().0)?)
             }
@@ -261,8 +279,10 @@ impl Library {
     /// Runs a node on a mesh until it stops.
     fn run(self, mesh: Mesh, wal: Wal, acknowledged: Sender<usize>) -> Result<(), String> {
         let ran = match self {
-            Library::Raft | Library::RaftReads => raft_peer::run(mesh, wal, acknowledged),
-            Library::Omnipaxos => omnipaxos_peer::run(mesh, wal, &acknowledged),
+            Library::Raft | Library::RaftAsync | Library::RaftReads => {
+                raft_peer::run(mesh, wal, acknowledged)
+            }
+            Library::Omnipaxos | Library::OmnipaxosAsync => omnipaxos_peer::run(mesh, wal, &acknowledged),
             Library::Floor => floor::run(mesh, wal, &acknowledged),
             _ => Err(format!("{self} has connections of its own").into()),
         };
@@ -274,9 +294,7 @@ impl Library {
         match self {
             Library::Rsl | Library::RslV6 => Ok(rsl_peer::measure(self, load, dir)?),
             Library::Openraft | Library::OpenraftReads => openraft_peer::measure(self, load, dir),
-            Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {
-                Ok(self.measure_on_mesh(load, dir)?)
-            }
+            _ if self.is_on_mesh() => Ok(self.measure_on_mesh(load, dir)?),
             _ => async_peer::measure(self, load, dir),
         }
     }
@@ -287,10 +305,12 @@ impl Library {
         let (acknowledged, acks) = channel();
         std::thread::scope(|scope| {
             let node = scope.spawn(move || self.run(mesh, wal, acknowledged));
-            let sample = if self.reads() {
-                read(load, &submit)
-            } else {
-                closed_loop(load, |request| submit.send(request), &acks)
+            let sample = match self {
+                Library::RaftReads => awaited(load, Task { node: submit.clone(), size: None }),
+                Library::RaftAsync | Library::OmnipaxosAsync => {
+                    awaited(load, Task { node: submit.clone(), size: Some(load.size) })
+                }
+                _ => closed_loop(load, |request| submit.send(request), &acks),
             };
             submit.end()?;
             node.join().map_err(|_| "the first node has panicked")??;
@@ -300,12 +320,28 @@ impl Library {
     }
 }
 
-/// Measures read tasks against the node in this process.
-fn read(load: Load, node: &Submit) -> Result<Sample, String> {
+/// A client of the node in this process. It writes requests of `size` bytes, or else it reads.
+#[derive(Clone)]
+struct Task {
+    node: Submit,
+    size: Option<usize>,
+}
+
+impl Caller for Task {
+    async fn call(&mut self, number: u64) -> Result<u64, String> {
+        match self.size {
+            Some(size) => self.node.write(payload(number, size)).await,
+            None => self.node.read().await,
+        }
+    }
+}
+
+/// Measures as many copies of `task` as the load has calls in flight.
+fn awaited(load: Load, mut task: Task) -> Result<Sample, String> {
     tasks::runtime(1)?.block_on(async {
-        // This first read is answered once the node is the leader.
-        let leads = tokio::time::timeout(STUCK, node.read()).await;
+        // This first call is answered once the node is the leader.
+        let leads = tokio::time::timeout(STUCK, task.call(0)).await;
         leads.map_err(|_| "the first node does not lead")??;
-        tasks::tasks(load, |_| node.clone()).await
+        tasks::tasks(load, |_| task.clone()).await
     })
 }

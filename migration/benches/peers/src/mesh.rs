@@ -1,6 +1,7 @@
 //! Three nodes in three processes, connected by TCP over loopback. Like an rsl replica, each node
 //! is one thread that polls its sockets. The first node also polls its client.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -30,10 +31,13 @@ pub enum Input {
     Message(Vec<u8>),
 }
 
+/// An input from a client, with the channel of a task that awaits a write.
+type Submitted = (Input, Option<oneshot::Sender<u64>>);
+
 /// Submits client requests to the node in the same process.
 #[derive(Clone)]
 pub struct Submit {
-    requests: Sender<Input>,
+    requests: Sender<Submitted>,
     awake: Arc<AtomicBool>,
     waker: Arc<Waker>,
 }
@@ -41,17 +45,24 @@ pub struct Submit {
 impl Submit {
     /// Submits a request. All requests that arrive before the node next polls share one wake-up.
     pub fn send(&self, request: Vec<u8>) -> Result<(), String> {
-        self.submit(Input::Request(request))
+        self.submit((Input::Request(request), None))
+    }
+
+    /// Submits a request, and returns the number of requests that were applied up to this one.
+    pub async fn write(&self, request: Vec<u8>) -> Result<u64, String> {
+        let (writer, answer) = oneshot::channel();
+        self.submit((Input::Request(request), Some(writer)))?;
+        answer.await.map_err(|_| "the leader does not answer a write".into())
     }
 
     /// Reads the state of the node.
     pub async fn read(&self) -> Result<u64, String> {
         let (reader, value) = oneshot::channel();
-        self.submit(Input::Read(reader))?;
+        self.submit((Input::Read(reader), None))?;
         value.await.map_err(|_| "the leader does not answer a read".into())
     }
 
-    fn submit(&self, input: Input) -> Result<(), String> {
+    fn submit(&self, input: Submitted) -> Result<(), String> {
         self.requests.send(input).map_err(|_| "the leader has ended")?;
         self.wake().map_err(|error| error.to_string())
     }
@@ -81,8 +92,11 @@ pub struct Mesh {
     poll: Poll,
     events: Events,
     links: Vec<Link>,
-    requests: Receiver<Input>,
+    requests: Receiver<Submitted>,
     awake: Arc<AtomicBool>,
+    /// The tasks that await their writes, oldest first.
+    writers: VecDeque<oneshot::Sender<u64>>,
+    applied: u64,
 }
 
 /// The number of the measuring process. Its nodes inherit it.
@@ -195,7 +209,8 @@ impl Mesh {
         let (sender, requests) = channel();
         let awake = Arc::new(AtomicBool::new(false));
         let submit = Submit { requests: sender, awake: Arc::clone(&awake), waker };
-        Ok((Mesh { id, poll, events: Events::with_capacity(16), links, requests, awake }, submit))
+        let (events, writers) = (Events::with_capacity(16), VecDeque::new());
+        Ok((Mesh { id, poll, events, links, requests, awake, writers, applied: 0 }, submit))
     }
 
     /// Flushes queued messages, then waits up to `patience` for input. Returns false when the node
@@ -215,13 +230,30 @@ impl Mesh {
             self.awake.store(false, Ordering::SeqCst);
             loop {
                 match self.requests.try_recv() {
-                    Ok(input) => heard.push(input),
+                    Ok((input, writer)) => {
+                        heard.push(input);
+                        self.writers.extend(writer);
+                    }
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Disconnected) => return Ok(false),
                 }
             }
         }
         Ok(true)
+    }
+
+    /// Answers the oldest `count` requests. Each awaiting task gets its answer. A client without
+    /// tasks gets the count through `acknowledged`.
+    pub fn acknowledge(&mut self, count: usize, acknowledged: &Sender<usize>) {
+        // The client may have stopped, so a failed send is no error.
+        if self.writers.is_empty() {
+            let _ = acknowledged.send(count);
+            return;
+        }
+        for writer in self.writers.drain(..count) {
+            self.applied += 1;
+            let _ = writer.send(self.applied);
+        }
     }
 
     /// Queues a message for node `to`.

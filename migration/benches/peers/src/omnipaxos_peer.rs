@@ -1,7 +1,8 @@
 //! omnipaxos 0.2, with its memory storage backed by a write-ahead log with fdatasync.
 //!
 //! Its own persistent storage is RocksDB with one sync per call. Here all writes of a turn share
-//! one sync before any message is sent, which is equally safe and faster.
+//! one sync, which is equally safe and faster. The leader sends before that sync, as those of raft
+//! and rsl do.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -60,8 +61,11 @@ pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(),
             paxos.tick();
         }
         paxos.take_outgoing_messages(&mut out);
-        // Sync before sending or acknowledging anything.
-        wal.borrow_mut().sync()?;
+        // The leader counts its own entries only when an answer arrives, which is after the sync
+        // below. Every other message promises something about the disk.
+        if !leads {
+            wal.borrow_mut().sync()?;
+        }
         for message in out.drain(..) {
             mesh.say(message.get_receiver(), &postcard::to_stdvec(&message)?);
         }
@@ -69,9 +73,10 @@ pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(),
         let now = paxos.get_decided_idx();
         if leads && now > decided {
             let entries = paxos.read_decided_suffix(decided).map_or(0, |entries| entries.len());
-            let _ = acknowledged.send(entries);
+            mesh.acknowledge(entries, acknowledged);
         }
         decided = now;
+        wal.borrow_mut().sync()?;
     }
     Ok(())
 }

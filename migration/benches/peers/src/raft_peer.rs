@@ -11,8 +11,7 @@ use raft::storage::MemStorage;
 use raft::{Config, RawNode, ReadOnlyOption, ReadState, StateRole};
 use tokio::sync::oneshot;
 
-use crate::mesh::{Input, Mesh, NODES, Submit};
-use crate::tasks::Caller;
+use crate::mesh::{Input, Mesh, NODES};
 use crate::wal::Wal;
 
 const TICK: Duration = Duration::from_millis(50);
@@ -35,13 +34,6 @@ struct Node {
 
 type Readers = Vec<oneshot::Sender<u64>>;
 
-/// Each client reads at the leader.
-impl Caller for Submit {
-    async fn call(&mut self, _number: u64) -> Result<u64, String> {
-        self.read().await
-    }
-}
-
 /// Runs one node until the first node stops.
 pub fn run(mesh: Mesh, wal: Wal, acknowledged: Sender<usize>) -> Result<(), Box<dyn Error>> {
     let config = Config {
@@ -50,6 +42,9 @@ pub fn run(mesh: Mesh, wal: Wal, acknowledged: Sender<usize>) -> Result<(), Box<
         heartbeat_tick: 2,
         max_size_per_msg: 8 << 20,
         max_inflight_msgs: 256,
+        // Its authors advise both: one message for all entries of a turn, and none for a commit alone.
+        batch_append: true,
+        skip_bcast_commit: true,
         read_only_option: ReadOnlyOption::Safe,
         ..Config::default()
     };
@@ -166,7 +161,7 @@ impl Node {
         self.applied = last.index;
         let requests = entries.iter().filter(|entry| !entry.data.is_empty()).count();
         if self.raft.raft.state == StateRole::Leader && requests > 0 {
-            let _ = self.acknowledged.send(requests);
+            self.mesh.acknowledge(requests, &self.acknowledged);
         }
     }
 }

@@ -1,10 +1,12 @@
-//! The first table of docs/PERFORMANCE.md, from one run of interleaved rounds.
+//! The first table of docs/PERFORMANCE.md, from one run. The libraries of a row take turns, and the
+//! row is printed when its ratio is known.
 
 use std::error::Error;
 use std::time::Duration;
 
 use crate::http::{self, Server};
 use crate::pauses::{self, Event, Failure};
+use crate::ratio::Ratio;
 use crate::report::range;
 use crate::{Args, Library, Load, etcd, fail, picture};
 
@@ -38,25 +40,65 @@ pub struct Figure {
     cells: Vec<(&'static str, Cell)>,
 }
 
-/// The values of each cell, by round and by [`Shown`]. Those of a failed round are NaN.
+/// A ratio is known when its 95 % confidence interval reaches no further than this from its mean.
+const PRECISION: f64 = 0.1;
+
+/// The rounds so far. Each has values by [`Shown`] for the cells that took turns in it. Those of a
+/// failed measurement are NaN.
 #[derive(Default)]
-pub struct Values(Vec<(Cell, Vec<[f64; 3]>)>);
+pub struct Values(Vec<Vec<(Cell, [f64; 3])>>);
 
 impl Values {
-    fn of(&self, cell: Cell, shown: Shown) -> impl Iterator<Item = f64> {
-        let rounds = self.0.iter().filter(move |(known, _)| *known == cell).flat_map(|(_, rounds)| rounds);
-        rounds.map(move |values| values[shown as usize])
+    /// The values of `cells` in each round that has measured all of them.
+    fn of<const N: usize>(&self, cells: [Cell; N], shown: Shown) -> impl Iterator<Item = [f64; N]> {
+        self.0.iter().filter_map(move |round| {
+            let value =
+                |cell| round.iter().find(|(known, _)| *known == cell).map(|(_, all)| all[shown as usize]);
+            cells.map(value).into_iter().collect::<Option<Vec<_>>>()?.try_into().ok()
+        })
     }
 
     /// The lowest, median and highest value of everybody in a row.
     pub fn ranges(&self, figure: &Figure) -> Vec<(&'static str, [f64; 3])> {
-        figure.cells.iter().map(|&(who, cell)| (who, range(self.of(cell, figure.shown)))).collect()
+        let of_cell = |cell| range(self.of([cell], figure.shown).map(|[value]| value));
+        figure.cells.iter().map(|&(who, cell)| (who, of_cell(cell))).collect()
+    }
+
+    /// The places of the others in a row. The best comes first, and one that has failed last.
+    fn others(&self, figure: &Figure) -> Vec<usize> {
+        // A row of pauses has one other at most.
+        let badness =
+            |median: f64| if figure.shown == Shown::Amount && !median.is_nan() { -median } else { median };
+        let (ranges, mut others) = (self.ranges(figure), Vec::from_iter(1..figure.cells.len()));
+        others.sort_by(|a, b| badness(ranges[*a].1[1]).total_cmp(&badness(ranges[*b].1[1])));
+        others
+    }
+
+    /// Ours over the cell at `place`, within each round, so that a slow minute of the machine cancels out.
+    fn ratio(&self, figure: &Figure, place: usize) -> Ratio {
+        let pairs = self.of([figure.cells[0].1, figure.cells[place].1], figure.shown);
+        Ratio::of(pairs.map(|[ours, theirs]| ours / theirs))
+    }
+
+    /// The cells that the next round of a row measures. The first rounds measure all. Further ones
+    /// measure only rsl and the best other, while their ratio is not known.
+    fn next_round(&self, figure: &Figure, args: &Args) -> Option<Vec<Cell>> {
+        let rounds = |cell| self.of([figure.cells[0].1, cell], figure.shown).count();
+        let all = figure.cells.iter().map(|&(_, cell)| cell);
+        if all.clone().any(|cell| rounds(cell) < args.rounds as usize) {
+            return Some(all.collect());
+        }
+        let best = *self.others(figure).first()?;
+        let (ours, theirs) = (figure.cells[0].1, figure.cells[best].1);
+        // The spread of a pause comes from random timers, and is itself the result.
+        let is_open = !matches!(ours, Cell::Pause(_)) && !self.ratio(figure, best).is_within(PRECISION);
+        (is_open && rounds(theirs) < args.most_rounds as usize).then(|| vec![ours, theirs])
     }
 }
 
 fn figures() -> Vec<Figure> {
-    use Library::{Floor, Omnipaxos, Openraft, OpenraftReads, Raft, RaftReads, Rsl, RslAsync};
-    use Library::{RslForwarded, RslLeaseReads, RslMany, RslReads, RslTls};
+    use Library::{OmnipaxosAsync, Openraft, OpenraftReads, RaftAsync, RaftReads, RslAsync};
+    use Library::{RslForwarded, RslLeaseReads, RslMany, RslOnLoop, RslReads, RslTls};
     use Shown::{Amount, Median, Tail};
     let mut figures = Vec::new();
     let mut add =
@@ -89,27 +131,35 @@ fn figures() -> Vec<Figure> {
             add(&format!("{name}, {label}"), panel.map(|panel| (panel, label)), shown, cells);
         }
     };
-    let (rate, peers) = ((Amount, 100), [("raft", Raft), ("omnipaxos", Omnipaxos), ("openraft", Openraft)]);
-    let beside_peers = |who| [&[("rsl", who)], &peers[..]].concat();
-    loads("awaited writes/s", Some(0), rate, &[1, 16, 256, 4096], &beside_peers(RslAsync));
-    loads("their median latency in us", None, (Median, 100), &[1, 16, 256], &beside_peers(RslAsync));
-    loads("their 99th percentile in us", None, (Tail, 100), &[1], &beside_peers(RslAsync));
-    loads("awaited writes/s with TLS", None, rate, &[1, 256], &[("rsl", RslTls), ("without", RslAsync)]);
-    loads("writes/s with `write_many`", None, rate, &[4096], &beside_peers(RslMany));
-    loads("writes/s with callbacks", None, rate, &[1, 4096], &[("rsl", Rsl), ("floor", Floor)]);
-    loads("writes/s of 64 KiB with callbacks", None, (Amount, 64 << 10), &[64], &beside_peers(Rsl));
+    let (rate, peers) =
+        ((Amount, 100), [("raft", RaftAsync), ("omnipaxos", OmnipaxosAsync), ("openraft", Openraft)]);
+    let all = [&[("rsl", RslAsync)], &peers[..]].concat();
+    loads("writes/s", Some(0), rate, &[1, 16, 256, 4096], &all);
+    loads("their median latency in us", None, (Median, 100), &[1], &all);
+    loads("their 99th percentile in us", None, (Tail, 100), &[1], &all);
     let all = [("rsl", RslReads), ("raft", RaftReads), ("openraft", OpenraftReads)];
     loads("linearizable reads/s", Some(1), rate, &[1, 64, 1024], &all);
-    loads("reads/s with a lease", None, rate, &[1], &[("rsl", RslLeaseReads), ("without", RslReads)]);
-    let all = [("rsl", RslForwarded), ("at the leader", RslAsync)];
-    loads("writes/s at a follower", None, rate, &[1024], &all);
-    loads("median latency at a follower in us", None, (Median, 100), &[1], &all);
+    loads(
+        "writes/s at a follower",
+        None,
+        rate,
+        &[1024],
+        &[("rsl", RslForwarded), ("at the leader", RslAsync)],
+    );
+    for (name, who, inflight, without) in [
+        ("writes/s with `apply_on_loop`", RslOnLoop, 1, RslAsync),
+        ("writes/s with TLS", RslTls, 256, RslAsync),
+        ("writes/s with `write_many`", RslMany, 4096, RslAsync),
+        ("reads/s with a lease", RslLeaseReads, 1, RslReads),
+    ] {
+        loads(name, None, rate, &[inflight], &[("rsl", who), ("without", without)]);
+    }
     figures
 }
 
 impl Cell {
     fn measure(self, args: &Args) -> Result<[f64; 3], Box<dyn Error>> {
-        let (dir, duration) = (args.directory()?, Duration::from_secs(args.seconds));
+        let (dir, duration) = (args.directory()?, args.seconds);
         let load = |inflight, size| Load { inflight, rate: None, size, duration };
         let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN];
         let sample = match self {
@@ -140,47 +190,33 @@ fn commas(mut digits: String) -> String {
     digits
 }
 
-pub fn run(args: &Args) -> Result<comfy_table::Table, Box<dyn Error>> {
+pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
     let (mut figures, mut values) = (figures(), Values::default());
     figures.retain(|figure| args.only.as_ref().is_none_or(|only| figure.name.contains(only)));
-    for &(_, cell) in figures.iter().flat_map(|figure| &figure.cells) {
-        if values.0.iter().all(|(known, _)| *known != cell) {
-            values.0.push((cell, Vec::new()));
+    println!("| figure | rsl | the best other | ratio | others |\n|---|---|---|---|---|");
+    for figure in &figures {
+        while let Some(cells) = values.next_round(figure, args) {
+            let measure = |cell: Cell| {
+                let measured =
+                    cell.measure(args).inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
+                (cell, measured.unwrap_or([f64::NAN; 3]))
+            };
+            values.0.push(cells.into_iter().map(measure).collect());
         }
-    }
-    for round in 1..=args.rounds {
-        for (cell, values) in &mut values.0 {
-            let measured = cell.measure(args).inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
-            values.push(measured.unwrap_or([f64::NAN; 3]));
-        }
-        eprintln!("round {round} of {}: done", args.rounds);
+        println!("| {} |", row(figure, &values).join(" | "));
     }
     if let Some(file) = &args.svg {
         std::fs::write(file, picture::draw(&figures, &values))?;
     }
-    let mut table = comfy_table::Table::new();
-    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
-    table.set_header(["figure", "rsl", "the best other", "ratio", "others"]);
-    table.add_rows(figures.iter().map(|figure| row(figure, &values)));
-    Ok(table)
+    Ok(())
 }
 
 fn row(figure: &Figure, values: &Values) -> [String; 5] {
-    let ranges = values.ranges(figure);
-    let spread = |[low, median, high]: [String; 3]| format!("{median} ({low} to {high})");
-    // The best comes first, and one that has failed last. A row of pauses has one other at most.
-    let badness =
-        |median: f64| if figure.shown == Shown::Amount && !median.is_nan() { -median } else { median };
-    let mut others: Vec<usize> = (1..ranges.len()).collect();
-    others.sort_by(|a, b| badness(ranges[*a].1[1]).total_cmp(&badness(ranges[*b].1[1])));
-    // Within each round, so that a slow minute of the machine cancels out.
-    let ratio = others.first().map(|best| {
-        let [ours, theirs] = [0, *best].map(|place| values.of(figure.cells[place].1, figure.shown));
-        let ratios = ours.zip(theirs).map(|(ours, theirs)| ours / theirs);
-        spread(range(ratios).map(|ratio| if ratio < 10.0 { format!("{ratio:.2}") } else { number(ratio) }))
-    });
+    let (ranges, others) = (values.ranges(figure), values.others(figure));
+    let [low, median, high] = ranges[0].1.map(number);
+    let ratio = others.first().map(|best| values.ratio(figure, *best).to_string()).unwrap_or_default();
     let mut others =
         others.into_iter().map(|place| format!("{} {}", ranges[place].0, number(ranges[place].1[1])));
-    let (ours, best) = (spread(ranges[0].1.map(number)), others.next().unwrap_or_default());
-    [figure.name.clone(), ours, best, ratio.unwrap_or_default(), others.collect::<Vec<_>>().join("; ")]
+    let (ours, best) = (format!("{median} ({low} to {high})"), others.next().unwrap_or_default());
+    [figure.name.clone(), ours, best, ratio, others.collect::<Vec<_>>().join("; ")]
 }

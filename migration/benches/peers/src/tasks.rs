@@ -10,7 +10,7 @@ use crate::client::{REST, Recorder, STUCK, Sample};
 
 /// The operation that a task repeats.
 pub trait Caller: Send + 'static {
-    /// Writes or reads, and returns the value of the answer. `number` counts the calls of this task.
+    /// Writes or reads, and returns the value of the answer. No two calls have the same `number`.
     fn call(&mut self, number: u64) -> impl Future<Output = Result<u64, String>> + Send;
 }
 
@@ -26,7 +26,8 @@ pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result
     tokio::time::sleep(REST).await;
     let mut recorder = Recorder::start()?;
     let end = Instant::now() + load.duration;
-    let clients: Vec<_> = (0..load.inflight).map(|task| tokio::spawn(repeat(caller(task), end))).collect();
+    let client = |task| tokio::spawn(repeat(caller(task), (task as u64) << 32, end));
+    let clients: Vec<_> = (0..load.inflight).map(client).collect();
     let all = async {
         let mut all = Vec::with_capacity(clients.len());
         for client in clients {
@@ -40,11 +41,11 @@ pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result
 }
 
 /// Repeats the call until `end`, and returns the latencies in microseconds.
-async fn repeat(mut caller: impl Caller, end: Instant) -> Result<Vec<u32>, String> {
+async fn repeat(mut caller: impl Caller, first: u64, end: Instant) -> Result<Vec<u32>, String> {
     let mut took: Vec<u32> = Vec::new();
     let mut start = Instant::now();
     while start < end {
-        black_box(caller.call(took.len() as u64).await?);
+        black_box(caller.call(first + took.len() as u64).await?);
         let now = Instant::now();
         took.push((now - start).as_micros() as u32);
         start = now;

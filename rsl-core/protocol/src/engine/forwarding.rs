@@ -5,6 +5,7 @@
 //! the next primary. Of any other one the outcome is unknown: the same bytes may have come from somebody else. A primary that gives up
 //! its leadership says which batches it has not proposed, so nothing is unknown then.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use super::proposer::Proposer;
 use super::subscription::Subscription;
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
-use crate::wire::{BatchId, Forward, Named, Placement, Vote};
+use crate::wire::{BatchId, Forward, Named, Placement, Vote, checksum};
 
 /// A batch has this many bytes at most, unless it is one request.
 const BATCH: usize = 1 << 20;
@@ -54,6 +55,8 @@ struct Batch {
     /// `None`: the caller has given up.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
+    /// One for each payload.
+    checksums: Vec<u64>,
     /// What had passed here when it left.
     after: Decree,
     /// Whether the primary is known to have it.
@@ -73,8 +76,9 @@ pub(super) struct Forwarder {
     /// The primary of this term has said that it takes no more.
     ended: Option<Term>,
     resend_at: Instant,
-    /// For the bytes of each sent request: how many have them, and the last decree that had them for an unknown caller.
-    sightings: BTreeMap<Bytes, (usize, Decree)>,
+    /// For the checksum of each sent request: how many have it, and the last decree that had it for an unknown caller. Other bytes
+    /// with the same checksum can only make an outcome unknown.
+    sightings: BTreeMap<u64, (usize, Decree)>,
     /// Votes up to this decree may have come from a log, under another ballot than their proposer's.
     learned: Decree,
     /// No request's time is over before.
@@ -98,16 +102,15 @@ impl Forwarder {
     /// Forgets a batch. Returns its requests, each with whether its bytes have passed.
     fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
-        let was_seen = |payload: &Bytes| {
-            let (count, seen) = self.sightings.get_mut(payload).expect("every sent request is counted");
-            let was_seen = *seen > batch.after;
-            *count -= 1;
-            if *count == 0 {
-                self.sightings.remove(payload);
-            }
-            was_seen
+        let was_seen = |checksum: u64| {
+            let Entry::Occupied(mut entry) = self.sightings.entry(checksum) else {
+                unreachable!("every sent request is counted")
+            };
+            entry.get_mut().0 -= 1;
+            let (_, seen) = if entry.get().0 == 0 { entry.remove() } else { *entry.get() };
+            seen > batch.after
         };
-        batch.writes.into_iter().zip(batch.payloads.iter().map(was_seen)).collect()
+        batch.writes.into_iter().zip(batch.checksums.into_iter().map(was_seen)).collect()
     }
 
     fn give_back(&mut self, number: u64, fate: Fate) {
@@ -139,7 +142,7 @@ impl Forwarder {
     /// Ends the batches whose place was lost on its way here, once the bytes of one of their requests have passed.
     fn give_up_unplaced(&mut self) {
         let has_passed =
-            |batch: &Batch| batch.payloads.iter().any(|payload| self.sightings[payload].1 > batch.after);
+            |batch: &Batch| batch.checksums.iter().any(|checksum| self.sightings[checksum].1 > batch.after);
         let is_lost = |batch: &Batch| batch.has_arrived && batch.place.is_none() && has_passed(batch);
         let lost: Vec<u64> =
             self.sent.iter().filter(|(_, batch)| is_lost(batch)).map(|(number, _)| *number).collect();
@@ -297,9 +300,10 @@ impl Forwarder {
         let count = self.waiting.iter().take_while(fits).count().max(1);
         let writes: Vec<_> = self.waiting.drain(..count).map(Some).collect();
         let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
-        payloads.iter().for_each(|payload| self.sightings.entry(payload.clone()).or_default().0 += 1);
+        let checksums: Vec<u64> = payloads.iter().map(|payload| checksum(payload)).collect();
+        checksums.iter().for_each(|checksum| self.sightings.entry(*checksum).or_default().0 += 1);
         self.last += 1;
-        let batch = Batch { writes, payloads, after: cx.passed, has_arrived: false, place: None };
+        let batch = Batch { writes, payloads, checksums, after: cx.passed, has_arrived: false, place: None };
         self.sent.insert(self.last, batch);
         self.last
     }
@@ -369,7 +373,7 @@ impl Forwarder {
         if self.sent.is_empty() {
             return;
         }
-        let requests: Vec<Bytes> = vote.requests().collect();
+        let requests: Vec<&[u8]> = vote.request_slices().collect();
         let term = Term { configuration: vote.header().configuration, ballot: vote.ballot() };
         let is_proposal = term == self.term && decree > self.learned;
         let placed = self.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
@@ -377,7 +381,8 @@ impl Forwarder {
         tokens.resize_with(requests.len(), || RequestToken::OTHER);
         for (number, (_, first)) in placed {
             let payloads = &self.sent[&number].payloads;
-            if !requests.get(first..).is_some_and(|rest| rest.starts_with(payloads)) {
+            if requests.get(first..first.saturating_add(payloads.len())).is_none_or(|there| payloads != there)
+            {
                 // Another primary has used the decree. The end of the term settles the rest.
             } else if is_proposal {
                 for (token, (write, _)) in tokens[first..].iter_mut().zip(self.remove(number)) {
@@ -389,7 +394,7 @@ impl Forwarder {
         }
         for (request, _) in requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER)
         {
-            self.sightings.get_mut(request).into_iter().for_each(|(_, seen)| *seen = decree);
+            self.sightings.get_mut(&checksum(request)).into_iter().for_each(|(_, seen)| *seen = decree);
         }
         if cx.role != Role::Primary && is_proposal {
             self.give_up_unplaced();

@@ -1,0 +1,44 @@
+//! The ratio of two libraries over several rounds, with its uncertainty.
+
+use std::fmt::{self, Display, Formatter};
+
+use crate::summary::number;
+
+/// Student's t for a two-sided confidence of 95 %, from one degree of freedom on. The last stands for all further ones.
+const STUDENT: [f64; 14] =
+    [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23, 2.20, 2.18, 2.16, 2.14];
+
+/// The geometric mean of the rounds. Unlike the arithmetic one, it does not depend on who is divided by whom.
+pub struct Ratio {
+    mean: f64,
+    /// Half the width of the confidence interval, as a share of the mean. NaN with fewer than two rounds.
+    error: f64,
+}
+
+impl Ratio {
+    /// Rounds that have failed are NaN, and do not count.
+    pub fn of(rounds: impl Iterator<Item = f64>) -> Ratio {
+        let logs: Vec<f64> = rounds.map(f64::ln).filter(|log| log.is_finite()).collect();
+        let count = logs.len() as f64;
+        let mean = logs.iter().sum::<f64>() / count;
+        let variance = logs.iter().map(|log| (log - mean).powi(2)).sum::<f64>() / (count - 1.0);
+        let student =
+            logs.len().checked_sub(2).map_or(f64::NAN, |place| STUDENT[place.min(STUDENT.len() - 1)]);
+        Ratio { mean: mean.exp(), error: (student * (variance / count).sqrt()).exp_m1() }
+    }
+
+    pub fn is_within(&self, share: f64) -> bool {
+        self.error <= share
+    }
+}
+
+impl Display for Ratio {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.mean {
+            ..0.01 => write!(f, "{:.3}", self.mean)?,
+            ..10.0 => write!(f, "{:.2}", self.mean)?,
+            _ => f.write_str(&number(self.mean))?,
+        }
+        if self.error.is_nan() { Ok(()) } else { write!(f, " ± {:.0} %", self.error * 100.0) }
+    }
+}
