@@ -11,7 +11,7 @@ use crate::{
 
 /// The operators' toolbox of the Replicated State Library.
 #[derive(Debug, Parser)]
-#[command(name = "rsl", version, arg_required_else_help = true)]
+#[command(name = "rsl", version = rsl_core::RELEASE, arg_required_else_help = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,

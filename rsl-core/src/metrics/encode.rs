@@ -207,6 +207,7 @@ impl Families<'_, '_> {
                 ("version", env!("CARGO_PKG_VERSION").to_owned()),
                 ("protocol", protocol.unwrap_or_default()),
                 ("set", set.unwrap_or_default()),
+                ("commit", env!("BUILT_COMMIT").to_owned()),
             ];
             metric.encode_info(&(labels(reading), facts))?;
         }
