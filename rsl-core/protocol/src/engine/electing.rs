@@ -148,7 +148,6 @@ impl Engine {
         if self.cx.role != role {
             self.claims.role_changed();
             self.handover.role_changed();
-            self.membership.role_changed();
             tracing::info!(from = ?self.cx.role, to = ?role, accepted = %self.cx.accepted.position(), promised = %self.cx.promised, "role changes");
         }
         self.cx.role = role;

@@ -31,8 +31,9 @@ pub(super) struct Membership {
     defunct_reports: BTreeMap<u32, MemberId>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// When a member first answered the status rounds of this replica from a defunct configuration. A change of role resets it.
-    lacks_members_since: Option<Instant>,
+    /// When a member first answered the status rounds of this replica from a defunct configuration, and what had passed then.
+    /// Only a further decree resets it: a member that may not lead changes its role in every round.
+    lacks_members_since: Option<(Instant, Decree)>,
 }
 
 impl Membership {
@@ -91,10 +92,6 @@ impl Membership {
         self.former_members.extend(cx.peers.values().map(Peer::ip));
         self.invite_at = cx.now;
         self.links.clear();
-    }
-
-    pub(super) const fn role_changed(&mut self) {
-        self.lacks_members_since = None;
     }
 
     pub(super) fn keep_links(&mut self, links: Vec<PeerLink>) {
@@ -198,7 +195,9 @@ impl Membership {
     ) {
         let is_due = match cx.role {
             Role::Initializing => {
-                cx.now.since(*self.lacks_members_since.get_or_insert(cx.now)) >= 2 * cx.election_delay
+                self.lacks_members_since.take_if(|(_, passed)| *passed != cx.passed);
+                let (since, _) = *self.lacks_members_since.get_or_insert((cx.now, cx.passed));
+                cx.now.since(since) >= 2 * cx.election_delay
             }
             Role::Secondary => {
                 let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
