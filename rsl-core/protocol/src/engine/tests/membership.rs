@@ -424,9 +424,15 @@ fn a_member_that_is_needed_for_a_majority_is_invited_again() {
         let joins = replica.sent_messages().iter().filter(|sent| sent.contains("Join")).count();
         assert_eq!(joins, expected);
     }
-    // After a time in another role, the wait begins anew.
-    replica.engine.set_role(Role::Secondary);
-    replica.engine.initialize();
-    replica.receive(3, super::harness::status_response(at(3, 1, 2), at(7, 5, 2), 3, 0));
-    assert!(!replica.sent_messages().iter().any(|sent| sent.contains("Join")));
+    // The wait begins anew when a decree has passed, but not after a mere time in another role.
+    for has_passed in [false, true] {
+        replica.engine.set_role(Role::Secondary);
+        if has_passed {
+            let next = Header { configuration: 2, ..header(at(8, 5, 2), 2) };
+            replica.receive(2, Message::Vote(Vote::new(next, &VoteContent::default()).unwrap()));
+        }
+        replica.engine.initialize();
+        replica.receive(3, super::harness::status_response(at(3, 1, 2), at(7, 5, 2), 3, 0));
+        assert_eq!(replica.sent_messages().iter().any(|sent| sent.contains("Join")), !has_passed);
+    }
 }
