@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Driver, Turned};
-use crate::engine::{Apply, Consensus, Destination, Question, Role};
+use crate::engine::{Consensus, Destination, Question, Role};
 use crate::node::files::look;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
@@ -45,7 +45,7 @@ impl<C: Consensus> Driver<C> {
             Action::Disconnect(connection) => self.net.disconnect(connection),
             Action::Redial(member) => self.net.redial(now, member, &mut self.events),
             Action::Flush => self.net.flush(now, &mut self.events),
-            Action::Apply(work) if self.may_defer(&work) => {
+            Action::Apply(work) if self.applies_here && !self.has_ended => {
                 let last = self.shared.order.lock().submit(&self.shared, now, work);
                 self.has_unapplied = true;
                 self.notify(last);
@@ -87,13 +87,6 @@ impl<C: Consensus> Driver<C> {
             Action::Observe(observation) => self.observe(&observation),
             Action::Stop(reason) => turned.stop = Some(reason),
         }
-    }
-
-    /// Whether the execution may begin after the write of this turn, which the primary waits for. A caller must not wait for that.
-    fn may_defer(&self, work: &[Apply]) -> bool {
-        let has_no_caller =
-            |apply: &Apply| matches!(apply, Apply::Execute { tokens, .. } if tokens.is_empty());
-        self.has_threads && !self.has_ended && (self.applies_here || work.iter().all(has_no_caller))
     }
 
     fn observe(&self, observation: &Observation) {

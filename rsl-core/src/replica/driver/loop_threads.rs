@@ -41,8 +41,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
         own: Option<Counted>,
     ) -> Arc<Self> {
         // On a shared thread nobody could take over, and other replicas would wait.
-        driver.has_threads = own.is_some() && !log.has_other_writer();
-        driver.applies_here = driver.has_threads && driver.shared.config.apply_on_loop;
+        driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
         let (shared, servers) = (Arc::clone(&driver.shared), Mutex::new(Some(servers)));
         Arc::new(LoopThreads {
             shared,
@@ -149,7 +148,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
                 return Some(reason);
             }
             if mem::take(&mut driver.has_unapplied) {
-                if driver.applies_here && self.log.begin_execution() {
+                if self.log.begin_execution() {
                     drop(driver);
                     execute_on_loop(&self.shared, &*self.machine, &self.log.files);
                     if !self.log.end_execution() {

@@ -46,8 +46,6 @@ pub(crate) struct Driver<C> {
     /// What the node has asked for, and what the network has reported for its next turn.
     actions: Vec<Action>,
     events: Vec<NetEvent>,
-    /// Whether the loop has threads of its own, which choose when the execution is woken.
-    has_threads: bool,
     /// Whether the thread of the loop executes decrees, and whether the order has jobs that no thread was woken for.
     applies_here: bool,
     has_unapplied: bool,
@@ -109,7 +107,6 @@ impl<C: Consensus> Driver<C> {
             announcement: None,
             actions,
             events: Vec::new(),
-            has_threads: false,
             applies_here: false,
             has_unapplied: false,
             paused: false,
