@@ -98,6 +98,15 @@ impl Survey {
         lines
     }
 
+    /// Whether members have given different answers, and none has found the first of those yet.
+    fn lacks_position(&self) -> bool {
+        let reports = || self.found.values().filter_map(|findings| findings.service.as_ref());
+        let differs = |one: &ServiceReport| {
+            reports().any(|other| one.version == other.version && samples_differ(&one.answers, &other.answers))
+        };
+        reports().any(differs) && !self.found.values().any(|findings| findings.knows_position)
+    }
+
     /// What the members have found by themselves.
     fn findings(&self) -> impl Iterator<Item = String> {
         self.found.iter().flat_map(|(id, findings)| {
@@ -135,11 +144,7 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         survey = with_digests(set)?;
     }
     let (differences, begun) = (survey.differences(), Instant::now());
-    let lacks_position = |survey: &Survey| !survey.findings().any(|text| text.contains("first at position"));
-    while differences.iter().any(|text| text.ends_with("answers"))
-        && lacks_position(&survey)
-        && begun.elapsed() < NARROWING
-    {
+    while survey.lacks_position() && begun.elapsed() < NARROWING {
         std::thread::sleep(NARROWING / 12);
         survey = Survey::take(set);
     }

@@ -156,6 +156,8 @@ impl Engine {
             // Legacy forgets such a Prepare, and so does a set that still runs legacy's elections [V7-57].
             if newest.is_linked || self.cx.settings.fast_failover {
                 self.leadership.keep_rival(&self.cx, from, &prepare);
+                // The candidate may have been down when this round began, and the round may need its answer.
+                self.repeat_status_query(prepare.header.member);
             }
             return self.admission.keep_prepare(from, prepare);
         }

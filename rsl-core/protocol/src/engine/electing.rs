@@ -53,6 +53,13 @@ impl Engine {
         }
     }
 
+    /// Asks this member again, if a status round still lacks its answer.
+    pub(super) fn repeat_status_query(&mut self, member: MemberId) {
+        if self.cx.role == Role::Initializing && !self.learner.is_busy() && !self.learner.has_answer(member) {
+            self.out.query_status(&self.cx, Destination::Peer(member));
+        }
+    }
+
     /// A sole voter needs no answers, unless non-voting members may have what its directory has lost.
     fn asks_others(&self) -> bool {
         !self.cx.peers.is_empty() && (!self.cx.decides_alone() || self.must_relearn())

@@ -175,9 +175,8 @@ impl Engine {
         if let Some(prepare) = self.leadership.unanswered_prepare(member) {
             self.out.send(cx, to, Named::Prepare(prepare.clone()));
         }
-        if cx.role == Role::Initializing && !self.learner.is_busy() && !self.learner.has_answer(member) {
-            self.out.query_status(cx, to);
-        }
+        self.repeat_status_query(member);
+        let cx = &self.cx;
         self.reads.ask_again(cx, &mut self.out, member);
         if member == cx.promised.member {
             self.subscription.on_reset(cx);

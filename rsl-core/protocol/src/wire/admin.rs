@@ -163,6 +163,8 @@ pub struct Findings {
     pub has_stopped: bool,
     /// It waits for an operator's repair to end.
     pub is_under_repair: bool,
+    /// It has found the first command that members have answered differently.
+    pub knows_position: bool,
 }
 
 /// A replica and its set.
@@ -483,6 +485,7 @@ impl Findings {
         put_text(&self.differences, out);
         [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
         self.service.put(out);
+        self.knows_position.put(out);
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
@@ -493,6 +496,8 @@ impl Findings {
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
             service: Field::read(reader)?,
+            // 1.0.0 ends before it.
+            knows_position: Field::read(reader).unwrap_or_default(),
         })
     }
 }

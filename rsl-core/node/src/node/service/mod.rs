@@ -332,6 +332,7 @@ impl<C: Consensus> ReplicaNode<C> {
         findings.service = shared.is_on().then(|| self.report(now, None));
         findings.has_digest = shared.traits.get().is_some_and(|traits| traits.has_digest);
         findings.differences = self.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();
+        findings.knows_position = self.summaries.findings.iter().any(|finding| finding.first.is_some());
         findings.has_stopped = self.state.differs();
         findings.is_under_repair = shared.repairs.lock().pending.is_some();
         findings
