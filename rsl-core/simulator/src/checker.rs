@@ -330,7 +330,9 @@ impl Checker {
                     | Message::PrepareAccepted(_)
             );
             let text = || format!("node {node} sends {:?}", message.kind());
-            return if counts { Err(Violation::new("non-voting", text())) } else { Ok(()) };
+            // An operator may put legacy back before the directory knows of the change. Nobody must count it then.
+            let is_wrong = counts && !self.is_legacy(node);
+            return if is_wrong { Err(Violation::new("non-voting", text())) } else { Ok(()) };
         }
         match message {
             Message::Vote(vote) => self.sent_vote(node, vote),
