@@ -323,6 +323,12 @@ impl LogWriter {
         }
     }
 
+    /// Makes the zeroes of this member fall on other entries than those of its peers.
+    pub(crate) fn staggered(mut self, member: crate::types::MemberId) -> LogWriter {
+        self.preallocation.stagger(member);
+        self
+    }
+
     /// Writes no zeroes after the records: with a journal they save nothing. Those of the restart are removed, because
     /// several unsynced records over zeroes could leave a hole. If that fails, so does the next write.
     pub fn without_zeroes(&mut self) {

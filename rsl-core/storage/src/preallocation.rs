@@ -4,6 +4,7 @@
 use std::io;
 
 use super::disk::DiskFile;
+use crate::types::MemberId;
 
 /// The fewest and the most bytes that are reserved at a time. Their number grows with the file, so that a thousand quiet sets do
 /// not take gigabytes.
@@ -39,6 +40,8 @@ pub struct Preallocation {
     pause: u32,
     /// The number of bytes to zero at a time; 0 means that blocks are reserved instead.
     zeroes: usize,
+    /// A long log gets so many thirty-seconds fewer of them.
+    stagger: u64,
 }
 
 impl Preallocation {
@@ -48,7 +51,13 @@ impl Preallocation {
     /// For a file that ends at `end`.
     #[must_use]
     pub const fn new(end: u64, zeroes: usize) -> Preallocation {
-        Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes }
+        Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes, stagger: 0 }
+    }
+
+    /// Gives this member a step of its own. The members then write their zeroes at different entries, and the others form the
+    /// majority meanwhile.
+    pub(super) fn stagger(&mut self, member: MemberId) {
+        self.stagger = member.as_bytes().iter().map(|byte| u64::from(*byte)).sum::<u64>() % 8;
     }
 
     /// Starts a new file.
@@ -105,7 +114,9 @@ impl Preallocation {
         };
         let is_short = end - start <= usual / 32;
         let ahead = if start >= usual && is_short { GROWTH * usual } else { start.clamp(fewest, usual) };
-        self.zeroed_until = if end - start > ahead / 4 {
+        let is_long = end - start > ahead / 4;
+        let ahead = if start >= usual { ahead - ahead / 32 * self.stagger } else { ahead };
+        self.zeroed_until = if is_long {
             // A long record takes most of its time for its own bytes. Writing zeroes first would double that.
             self.reserve_blocks(file, end);
             end

@@ -315,6 +315,7 @@ fn writer(
 ) -> LogWriter {
     let index = LogIndex::new(directory.path().to_owned(), indexed);
     LogWriter::new(Arc::clone(directory.disk()), index, newest, settings.zeroes_ahead)
+        .staggered(settings.member)
 }
 
 /// Creates an empty log file durably [HARD-50].

@@ -177,6 +177,25 @@ fn a_missing_page_before_whole_records_is_a_damage() {
     }
 }
 
+/// Otherwise no majority could hide the time that the zeroes take.
+#[test]
+fn members_write_their_zeroes_at_different_entries() {
+    let slow_entries = |member| {
+        let file = disk().open(&log_name(0), crate::OpenMode::Create).unwrap();
+        let mut preallocation = crate::Preallocation::new(0, crate::Preallocation::ZEROES);
+        preallocation.stagger(crate::types::MemberId::from_number(member));
+        let writes_zeroes = |start: &u64| {
+            let before = file.size().unwrap();
+            preallocation.reserve(&*file, *start, start + 512).unwrap();
+            file.size().unwrap() > before
+        };
+        (0..3 << 20).step_by(512).filter(writes_zeroes).skip(2).collect::<Vec<_>>()
+    };
+    let all = [1, 2, 3].map(slow_entries).concat();
+    assert!(all.len() > 12);
+    assert_eq!(std::collections::BTreeSet::from_iter(&all).len(), all.len());
+}
+
 /// Each write that needs new zeroes is slow. With short records those are rare, and with longer ones they stay short.
 #[test]
 fn short_records_rarely_wait_for_zeroes() {
