@@ -53,10 +53,13 @@ pub(crate) fn soname() -> String {
 /// that name. Paths of this machine do not get into them.
 pub(crate) fn build() -> Result<PathBuf> {
     let target = native::target().join("package");
-    let mut build = cargo();
-    build.args(["build", "--release", "--locked", "--package", "rsl-ffi", "--package", "rsl-cli"]);
-    build.args(["--lib", "--bins"]).env("CARGO_TARGET_DIR", &target).env("RUSTFLAGS", short_paths()?);
-    run(&mut build)?;
+    // Cargo optimises a library at link time only if it is not also built for Rust programs.
+    let library = ["rustc", "--package", "rsl-ffi", "--lib", "--crate-type", "cdylib,staticlib"];
+    for part in [&library[..], &["build", "--package", "rsl-cli", "--bins"]] {
+        let mut build = cargo();
+        build.args(part).args(["--release", "--locked"]);
+        run(build.env("CARGO_TARGET_DIR", &target).env("RUSTFLAGS", short_paths()?))?;
+    }
     Ok(target.join("release"))
 }
 
