@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Registry, Token};
 
@@ -11,6 +11,13 @@ use crate::threads::event_loop::Place;
 /// Each connection has two tokens: an even one for its socket, and the next one for its lane. The first pair is for the waker and
 /// the listener.
 pub(crate) const TOKENS: usize = 2;
+
+/// How long a wait looks for an expected message before it sleeps. Waking a sleeping processor can take about as long.
+const BRIEF_POLL: Duration = Duration::from_micros(100);
+/// After a longer wait than this, messages are too rare for polling, or other threads need the processor.
+const SHORT_WAIT: Duration = Duration::from_millis(1);
+/// A poll that has lost the processor for longer than that pauses the polling for so many times as long.
+const POLL_PAUSE: u32 = 4;
 
 /// Ends [`PacketService::wait`](crate::PacketService::wait) early, from any thread.
 #[derive(Clone, Debug)]
@@ -49,6 +56,9 @@ pub(crate) struct Poller {
     next_token: usize,
     /// Whether waiting takes a whole processor.
     spins: bool,
+    /// Whether the next message is likely to come at once, and from when on that is a reason to poll for it.
+    expects: bool,
+    polls_from: Option<Instant>,
 }
 
 impl Poller {
@@ -71,6 +81,8 @@ impl Poller {
             first_token,
             next_token: first_token + TOKENS,
             spins: false,
+            expects: false,
+            polls_from: None,
         })
     }
 
@@ -95,11 +107,22 @@ impl Poller {
         self.spins = yes;
     }
 
+    pub(crate) const fn expect_message(&mut self) {
+        self.expects = true;
+    }
+
     /// Waits for events, which the caller [returns](Self::handled) afterwards. `None` on an event loop, or after a signal.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Option<Events>> {
         let Some(poll) = &mut self.poll else { return Ok(None) };
         let mut events = self.events.take().unwrap_or_else(|| Events::with_capacity(256));
-        match if self.spins { spin(poll, &mut events, timeout) } else { poll.poll(&mut events, timeout) } {
+        let result = if self.spins {
+            spin(poll, &mut events, timeout)
+        } else if std::mem::take(&mut self.expects) {
+            poll_briefly(poll, &mut events, timeout, &mut self.polls_from)
+        } else {
+            poll.poll(&mut events, timeout)
+        };
+        match result {
             Ok(()) => Ok(Some(events)),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(None),
             Err(error) => Err(error),
@@ -115,12 +138,57 @@ impl Poller {
 
 /// Like [`Poll::poll`], but without sleeping.
 fn spin(poll: &mut Poll, ready: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
-    let end = timeout.and_then(|timeout| std::time::Instant::now().checked_add(timeout));
+    let end = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     loop {
         poll.poll(ready, Some(Duration::ZERO))?;
-        if !ready.is_empty() || end.is_some_and(|end| std::time::Instant::now() >= end) {
+        if !ready.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
             return Ok(());
         }
         std::thread::yield_now();
+    }
+}
+
+/// Like [`Poll::poll`], but looks for a moment before it sleeps, as long as the waits are short.
+fn poll_briefly(
+    poll: &mut Poll,
+    ready: &mut Events,
+    timeout: Option<Duration>,
+    polls_from: &mut Option<Instant>,
+) -> io::Result<()> {
+    let begun = Instant::now();
+    if polls_from.is_some_and(|from| from <= begun) {
+        spin(poll, ready, Some(timeout.map_or(BRIEF_POLL, |timeout| timeout.min(BRIEF_POLL))))?;
+        let polled = begun.elapsed();
+        if polled > SHORT_WAIT {
+            *polls_from = Some(begun + polled * (1 + POLL_PAUSE));
+        }
+        if !ready.is_empty() {
+            return Ok(());
+        }
+    }
+    poll.poll(ready, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())))?;
+    let now = Instant::now();
+    if polls_from.is_none_or(|from| from <= now) {
+        *polls_from = (now - begun < SHORT_WAIT).then_some(now);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_wait_ends_the_polling_and_a_poll_misses_no_event() {
+        let mut poller = Poller::new(None).unwrap();
+        let mut wait = |is_woken: bool, millis| {
+            poller.polls_from = Some(Instant::now());
+            poller.expect_message();
+            is_woken.then(|| poller.waker().wake());
+            let events = poller.wait(Some(Duration::from_millis(millis))).unwrap().unwrap();
+            (!events.is_empty(), poller.polls_from.is_some())
+        };
+        assert_eq!(wait(true, 60_000), (true, true));
+        assert_eq!(wait(false, 1_000), (false, false));
     }
 }

@@ -124,6 +124,11 @@ impl PacketService {
         self.poller.set_spinning(yes);
     }
 
+    /// Says that a message or a wake-up is likely to come at once. The next [`wait`](Self::wait) may poll briefly before it sleeps.
+    pub const fn expect_message(&mut self) {
+        self.poller.expect_message();
+    }
+
     /// Offers and accepts lanes of this kind from now on.
     pub fn set_lanes(&mut self, lanes: Arc<dyn Lanes>) {
         self.lanes = Offers::of(LaneKind::Given(lanes));

@@ -43,6 +43,19 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         until: Option<Instant>,
     ) -> Result<Bytes, WriteError> {
+        match self.try_request(kind, command)? {
+            Ok(request) => Ok(request),
+            // Rare waits are boxed, or every call would carry their room through the caches.
+            Err(_) => Box::pin(self.await_request(kind, command, until)).await,
+        }
+    }
+
+    async fn await_request(
+        &self,
+        kind: Kind,
+        command: &A::Command,
+        until: Option<Instant>,
+    ) -> Result<Bytes, WriteError> {
         let (mut limit, mut pause) = (until, LOOKS.0);
         loop {
             let why = match self.try_request(kind, command)? {
@@ -67,7 +80,7 @@ impl<A: Replicable> Replicated<A> {
                     TooEarly::Clocks => WriteError::NotTaken,
                 });
             }
-            Box::pin(before(limit.min(now + pause), pending::<()>())).await;
+            before(limit.min(now + pause), pending::<()>()).await;
             pause = LOOKS.1.min(2 * pause);
         }
     }

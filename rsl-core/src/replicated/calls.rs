@@ -40,11 +40,13 @@ struct Table<T> {
     calls: Slab<Call<T>>,
     /// No call's time is over before this one is due. One timer for all keeps a call cheap.
     timer: Option<Timer>,
+    /// Whether other calls were waiting when the last one with a time limit began.
+    has_had_company: bool,
 }
 
 impl<T> Default for Calls<T> {
     fn default() -> Calls<T> {
-        Calls(Mutex::new(Table { calls: Slab::new(), timer: None }))
+        Calls(Mutex::new(Table { calls: Slab::new(), timer: None, has_had_company: false }))
     }
 }
 
@@ -56,7 +58,9 @@ impl<T: Send + 'static> Calls<T> {
             table.timer = Some(self.sweep_at(until));
         }
         let number = table.calls.insert(Call::Waiting(None, Limit::Until(until)));
-        Answer { number, calls: self, has_ended: false }
+        let is_alone = table.calls.len() == 1 && !table.has_had_company;
+        table.has_had_company = table.calls.len() > 1;
+        Answer { number, calls: self, is_alone, has_ended: false }
     }
 
     fn sweep_at(self: &Arc<Self>, at: Instant) -> Timer {
@@ -89,7 +93,7 @@ impl<T> Calls<T> {
     /// Begins a call. Its request gets the number.
     pub(super) fn begin(&self) -> Answer<'_, T> {
         let number = self.0.lock().calls.insert(Call::Waiting(None, Limit::None));
-        Answer { number, calls: self, has_ended: false }
+        Answer { number, calls: self, is_alone: false, has_ended: false }
     }
 
     pub(super) fn begin_many(&self, count: usize) -> Vec<Answer<'_, T>> {
@@ -97,6 +101,7 @@ impl<T> Calls<T> {
         let begin = |_| Answer {
             number: calls.insert(Call::Waiting(None, Limit::None)),
             calls: self,
+            is_alone: false,
             has_ended: false,
         };
         (0..count).map(begin).collect()
@@ -144,12 +149,18 @@ impl<T> Calls<T> {
 pub(super) struct Answer<'a, T> {
     calls: &'a Calls<T>,
     number: usize,
+    is_alone: bool,
     has_ended: bool,
 }
 
 impl<T> Answer<'_, T> {
     pub(super) const fn number(&self) -> usize {
         self.number
+    }
+
+    /// Whether no other call was waiting when this one and the one before it began.
+    pub(super) const fn is_alone(&self) -> bool {
+        self.is_alone
     }
 
     /// There is no request: nothing will end the call.

@@ -149,7 +149,8 @@ impl<A: Replicable> Machine<A> {
         if answers.is_empty() {
             return;
         }
-        let unsent = match &self.ends_calls {
+        // A single caller is woken as quickly as the task would be.
+        let unsent = match self.ends_calls.as_ref().filter(|_| answers.len() > 1) {
             // The runtime may have ended.
             Some(ends_calls) => ends_calls.send(answers).err().map(|unsent| unsent.0),
             None => Some(answers),

@@ -61,18 +61,14 @@ impl Reads {
 
     /// Waits until the local state contains everything that was answered before this call, at most until `until`.
     pub(super) async fn until_current(&self, until: Instant) -> Result<(), Refused> {
-        if let Some(begun) = &self.begun {
-            let call = self.calls.begin_until(until);
-            if begun.send(call.number()).is_err() {
-                call.withdraw();
-            } else if let Some(answer) = call.in_time().await.ok_or(Refused::FastReadStale)? {
-                return answer;
-            }
-        }
+        let mut helper = self.begun.as_ref();
         loop {
             let call = self.calls.begin_until(until);
-            let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
-            self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
+            // A lone read saves the two helper tasks.
+            if call.is_alone() || helper.take().is_none_or(|begun| begun.send(call.number()).is_err()) {
+                let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
+                self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
+            }
             if let Some(answer) = call.in_time().await.ok_or(Refused::FastReadStale)? {
                 return answer;
             }

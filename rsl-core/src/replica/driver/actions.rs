@@ -9,7 +9,7 @@ use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
 use crate::replica::shared::{Cookie, LoopMessage};
 use crate::types::Instant;
-use crate::wire::Message;
+use crate::wire::{Kind, Message};
 
 impl<C: Consensus> Driver<C> {
     /// Performs the waiting actions, except the write and the stop: they come last, and are left to the caller.
@@ -71,7 +71,10 @@ impl<C: Consensus> Driver<C> {
             }
             // The resolver's own thread has begun with the new peers.
             Action::Resolve => {}
-            Action::ReadIndex(last, decree) => self.shared.reads.found(last, decree),
+            Action::ReadIndex(last, decree) => {
+                self.shared.reads.found(last, decree);
+                self.net.expect_message();
+            }
             Action::BootstrapEnded(token, result) => self.callers.end_bootstrap(&token, result),
             Action::Fetch(fetch, from, request, kind) => {
                 let source = (from, self.net.member_at(from), self.net.lanes_to(from));
@@ -118,6 +121,10 @@ impl<C: Consensus> Driver<C> {
                 Err(error) => tracing::error!(%error, "a status cannot be encoded"),
             }
             return;
+        }
+        // No disk is involved in a read, so sleeping and waking would take most of its time.
+        if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
+            self.net.expect_message();
         }
         self.shared.counters.sent(match to {
             Destination::AllPeers => self.members.others() as u64,
