@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::LegacyModel;
 use rsl_core_protocol::engine::{
-    Absence, Consensus, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken,
-    Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
+    Absence, Concern, Consensus, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe,
+    ReadToken, Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
 };
 use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
@@ -163,11 +163,13 @@ impl Consensus for Core {
         return_mark() -> Option<Position>, must_relearn() -> bool, has_held() -> Decree,
         waits_for() -> Option<Wait>, has_founded() -> bool, is_fetching() -> bool, reached() -> (Position, u32),
         unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
+        concern(event: &Event) -> Concern,
         absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
     }
 
     forward! { &mut self:
         handle(now: Instant, events: Vec<Event>, output: &mut Output),
+        handle_reads(now: Instant, events: Vec<Event>, output: &mut Output),
         notice(notice: Notice<'_>),
         step(now: Instant, inputs: Vec<Input>, output: &mut Output),
         turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),

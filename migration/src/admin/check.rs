@@ -102,7 +102,8 @@ impl Survey {
     fn lacks_position(&self) -> bool {
         let reports = || self.found.values().filter_map(|findings| findings.service.as_ref());
         let differs = |one: &ServiceReport| {
-            reports().any(|other| one.version == other.version && samples_differ(&one.answers, &other.answers))
+            reports()
+                .any(|other| one.version == other.version && samples_differ(&one.answers, &other.answers))
         };
         reports().any(differs) && !self.found.values().any(|findings| findings.knows_position)
     }

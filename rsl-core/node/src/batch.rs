@@ -18,7 +18,7 @@ pub struct Batch {
     pub records: Vec<(Record, Option<Decree>)>,
     /// The number of the last of them.
     pub through: Option<AppendSeq>,
-    /// How far the log reaches with these records, written after them.
+    /// How far the log reaches, written after the records.
     pub progress: Option<Progress>,
     /// The highest defunct configuration number, written after the records.
     pub(crate) defunct: Option<u32>,
@@ -28,7 +28,11 @@ pub struct Batch {
 
 impl Batch {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.marks.is_empty() && self.records.is_empty() && self.defunct.is_none() && self.members.is_none()
+        self.marks.is_empty()
+            && self.records.is_empty()
+            && self.progress.is_none()
+            && self.defunct.is_none()
+            && self.members.is_none()
     }
 
     /// The size of the records in the log.

@@ -146,8 +146,10 @@ impl World<'_> {
         let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
         if process.state.forward(write).is_ok() {
             process.forwarded.insert(token);
+            if process.state.admission.is_due() {
+                self.wake_soon(end);
+            }
             self.checker.issued(end.node, token);
-            self.wake_soon(end);
         }
     }
 

@@ -136,7 +136,12 @@ impl World<'_> {
         let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
         let mut sockets =
             Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
-        if node.turn(&mut sockets, &mut actions) < read_at && has_messages {
+        // The other half of the turns skips steps, as a replica does.
+        let now = match self.counts.turns % 2 {
+            0 => node.checked_turn(&mut sockets, &mut actions),
+            _ => node.turn(&mut sockets, &mut actions),
+        };
+        if now < read_at && has_messages {
             let text =
                 format!("node {} dates messages before their arrival, so its leases end too early", end.node);
             return Err(Violation::new("consistent reads", text));

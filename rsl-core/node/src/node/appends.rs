@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::engine::{AppendSeq, Destination, Outbox};
+use crate::format;
 use crate::shared::Progress;
 use crate::types::Decree;
 use crate::wire::Message;
@@ -14,6 +15,8 @@ pub(super) struct Appends {
     durable: AppendSeq,
     /// Batches with votes that may not be durable yet: the last append and the lowest decree of each.
     unlogged: VecDeque<(AppendSeq, Decree)>,
+    /// The newest contents for the progress file, and the append that they wait for, if they do.
+    note: Option<(format::Progress, Option<AppendSeq>)>,
     pub(super) outbox: Outbox,
 }
 
@@ -21,6 +24,26 @@ impl Appends {
     /// Whether records are on their way to the disk.
     pub(super) fn are_pending(&self) -> bool {
         self.durable < self.last
+    }
+
+    /// Whether the progress file has to be written now.
+    pub(super) fn has_progress(&self) -> bool {
+        self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
+    }
+
+    /// What the batch of this turn writes to the progress file. A new log file or configuration is noted before its first record is
+    /// acknowledged. A mere advance gets a batch of its own after that, so that no acknowledgement waits for it [HARD-398].
+    pub(super) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
+        let Some(new) = new else {
+            let is_due = self.has_progress();
+            let (note, after) = self.note.as_mut().filter(|_| is_due)?;
+            *after = None;
+            return Some(*note);
+        };
+        let place = |note: format::Progress| (note.log, note.configuration);
+        let is_advance = self.note.is_some_and(|(last, _)| place(last) == place(new));
+        self.note = Some((new, is_advance.then_some(self.last)));
+        (!is_advance).then_some(new)
     }
 
     /// Notes a batch that ends with `through`, and the lowest decree of its votes.
@@ -50,5 +73,26 @@ impl Appends {
     /// Publishes the first decree whose vote cannot be read from the log yet.
     fn publish(&self, progress: &Progress) {
         progress.set_unlogged(self.unlogged.iter().map(|(_, first)| *first).min());
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+
+    /// [HARD-398]
+    #[test]
+    fn only_a_new_log_is_noted_before_its_acknowledgement() {
+        let (mut appends, progress) = (Appends::default(), Progress::default());
+        for (seq, log, is_first) in [(1, 0, true), (2, 0, false), (3, 3, true)] {
+            let mut note = format::Progress::default();
+            (note.chosen, note.log) = (Decree(seq), Some(Decree(log)));
+            appends.submitted(AppendSeq(seq), Some(Decree(seq)), &progress);
+            assert_eq!(appends.progress_for_batch(Some(note)), is_first.then_some(note));
+            assert_eq!(appends.progress_for_batch(None), None);
+            appends.written(AppendSeq(seq), &progress);
+            assert_eq!(appends.progress_for_batch(None), (!is_first).then_some(note));
+            assert!(!appends.has_progress());
+        }
     }
 }

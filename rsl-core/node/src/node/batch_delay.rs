@@ -8,19 +8,24 @@
 //! Where several votes may be in flight, requests that arrive during a vote need not wait for its end. That helps if the vote
 //! mostly waits for the network. If it mostly waits for the disk, the next one would only wait there too, and more votes cost
 //! more writes, unless they are long.
+//!
+//! A secondary batches the requests that it forwards in the same way. Its "vote" lasts until they have passed.
 
 mod pace;
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use self::pace::Pace;
-use crate::engine::Command;
-use crate::shared::Admission;
+use crate::engine::{Command, Role};
+use crate::shared::{Admission, Taken};
 use crate::types::Instant;
 
 /// If the engine reports no result of a vote for four times the duration of the last one, within these limits, the
-/// engine gets the waiting requests anyway: it has its own queue.
-const PATIENCE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+/// engine gets the waiting requests anyway: it has its own queue. A secondary waits only for the lower limit, because only its engine
+/// can tell a caller in time that no primary has taken a request.
+const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// The longest wait for returning clients, however slow the last vote was.
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
@@ -35,8 +40,11 @@ const FULL_VOTE: usize = 512 * 1024;
 #[derive(Debug)]
 pub(super) struct BatchDelay {
     phase: Phase,
-    /// The number of requests in the current or last vote.
+    /// The role in which that phase has begun.
+    role: Role,
+    /// The number of requests in the current or last vote, and when they have left.
     sent: usize,
+    sent_at: Instant,
     /// So many requests wait neither for the present vote nor for further clients.
     full: usize,
     /// The duration of the last vote.
@@ -70,7 +78,9 @@ impl Default for BatchDelay {
     fn default() -> BatchDelay {
         BatchDelay {
             phase: Phase::Idle,
+            role: Role::Inactive,
             sent: 0,
+            sent_at: Instant(0),
             full: usize::MAX,
             vote: Duration::ZERO,
             rest: 0,
@@ -84,25 +94,21 @@ impl Default for BatchDelay {
 }
 
 impl BatchDelay {
-    /// Returns the commands for the engine, and when the first request arrived.
-    pub(super) fn take(
-        &mut self,
-        now: Instant,
-        is_leading: bool,
-        admission: &Admission,
-    ) -> (Vec<Command>, Option<Instant>) {
+    /// Returns what goes to the engine in this turn.
+    pub(super) fn take(&mut self, now: Instant, role: Role, admission: &Admission) -> Taken {
+        let has_same_role = std::mem::replace(&mut self.role, role) == role;
         match self.phase {
-            Phase::Voting { until } if is_leading && now < until => {
+            Phase::Voting { until } if has_same_role && now < until => {
                 if !self.begins_early(now, admission) {
-                    return (Vec::new(), None);
+                    return Taken::default();
                 }
                 self.overlaps = (self.overlaps + 2).min(8);
             }
-            Phase::Returning { wanted, until } if is_leading => {
+            Phase::Returning { wanted, until } if has_same_role => {
                 // The last of these requests wakes the loop.
                 let came = admission.want(wanted) >= wanted;
                 if !came && now < until {
-                    return (Vec::new(), None);
+                    return Taken::default();
                 }
                 self.learn(came && now < until);
             }
@@ -111,23 +117,27 @@ impl BatchDelay {
         self.phase = Phase::Idle;
         // A request that arrives after the check below wakes the loop.
         admission.want(1);
-        let (commands, since) = admission.take();
+        let taken = admission.take();
         let count = |command: &Command| match command {
             Command::Replicate(requests) => requests.len(),
             _ => 1,
         };
-        self.sent = commands.iter().map(count).sum();
-        if !is_leading {
+        self.sent = taken.commands.iter().map(count).sum::<usize>() + taken.forwards.len();
+        (self.sent_at, self.leaves_at) = (now, None);
+        if role != Role::Primary {
             self.pace.forget_votes();
+            if role == Role::Secondary && self.sent > 0 {
+                (self.phase, self.full) = (Phase::Voting { until: now + VOTE_TIMEOUT.0 }, usize::MAX);
+            }
         } else if self.sent > 0 {
             self.pace.sent(now);
-            self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(PATIENCE.0, PATIENCE.1) };
-            self.full = self.full_after(&commands);
+            self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(VOTE_TIMEOUT.0, VOTE_TIMEOUT.1) };
+            self.full = self.full_after(&taken);
             if self.begins_early(now, admission) {
                 self.phase = Phase::Due;
             }
         }
-        (commands, since)
+        taken
     }
 
     /// Whether the waiting requests leave during the present vote. If not, the one that can change that wakes the loop.
@@ -148,14 +158,19 @@ impl BatchDelay {
     }
 
     /// How many requests like these are worth a vote that does not wait.
-    fn full_after(&self, commands: &[Command]) -> usize {
-        match commands {
-            [.., Command::Replicate(requests)] if self.is_pipelining => {
-                let bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
-                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1))
-            }
-            _ => usize::MAX,
+    fn full_after(&self, taken: &Taken) -> usize {
+        let requests = match taken.commands.last() {
+            Some(Command::Replicate(requests)) => &requests[..],
+            _ => &[],
+        };
+        let count = requests.len() + taken.forwards.len();
+        if count == 0 || !self.is_pipelining {
+            return usize::MAX;
         }
+        let payloads = requests.iter().map(|request| &request.payload);
+        let bytes: usize =
+            payloads.chain(taken.forwards.iter().map(|write| &write.payload)).map(Bytes::len).sum();
+        FULL_VOTE.div_ceil((bytes / count).max(1))
     }
 
     /// Whether several votes may be in flight.
@@ -189,12 +204,23 @@ impl BatchDelay {
         }
     }
 
+    /// Reports that requests which this replica has forwarded have passed, or were given back.
+    pub(super) fn forwards_ended(&mut self, now: Instant, admission: &Admission) {
+        if self.role == Role::Secondary && matches!(self.phase, Phase::Voting { .. }) {
+            self.await_clients(now, now.since(self.sent_at), admission);
+        }
+    }
+
     /// Reports that the engine's vote was chosen after the duration `vote`.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration, admission: &Admission) {
         self.pace.voted(now, vote);
-        if !matches!(self.phase, Phase::Voting { .. }) {
-            return;
+        if matches!(self.phase, Phase::Voting { .. }) {
+            self.await_clients(now, vote, admission);
         }
+    }
+
+    /// Decides how long the next vote waits for the clients of the last one, which has taken this long.
+    fn await_clients(&mut self, now: Instant, vote: Duration, admission: &Admission) {
         self.vote = vote;
         self.overlaps = self.overlaps.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {

@@ -40,9 +40,12 @@ impl<C: Consensus> ReplicaNode<C> {
         self.hold_execution(actions);
         self.note_identity_mark();
         rest.batch.marks = self.marks.take_due();
-        rest.batch.progress = self.output.progress.take();
         if let Some(through) = rest.batch.through {
             self.appends.submitted(through, rest.first_vote, &self.state.progress);
+        }
+        rest.batch.progress = self.appends.progress_for_batch(self.output.progress.take());
+        if !self.output.returned.is_empty() {
+            self.batch_delay.forwards_ended(now, &self.state.admission);
         }
         if !rest.applies.is_empty() {
             actions.push(Action::Apply(rest.applies));
@@ -113,7 +116,10 @@ impl<C: Consensus> ReplicaNode<C> {
             Effect::Apply(mut apply) => {
                 if self.leads_without_state(&mut apply) {
                     return;
-                } else if let Apply::Execute { vote, .. } = &apply {
+                } else if let Apply::Execute { vote, tokens, .. } = &apply {
+                    if !tokens.is_empty() {
+                        self.batch_delay.forwards_ended(now, &self.state.admission);
+                    }
                     self.read_ahead(vote);
                     self.state.progress.set_passed(vote.decree());
                     self.state.history.lock().add(vote);

@@ -53,19 +53,19 @@ use self::wishes::Wishes;
 pub use self::wishes::{CookieMaker, Wish, WishState, is_met, named_by};
 use crate::batch::Written;
 use crate::engine::{
-    Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Output, Parameters,
-    Question, Restart, Role, SaveOutcome, StopReason,
+    Answer, CheckpointInfo, Command, Concern, Consensus, Direction, Effect, Event, FetchOutcome, Output,
+    Parameters, Question, Restart, Role, SaveOutcome, StopReason,
 };
 use crate::files::{Files, Schedule};
 use crate::format::{Promise, Repair, Subject};
-use crate::shared::NodeState;
+use crate::shared::{NodeState, Taken};
 use crate::start::Started;
 use crate::types::{Instant, MemberId};
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest time for which a secondary's engine does not know that a write has ended.
-const AFTER_WRITE: Duration = Duration::from_millis(5);
+/// The longest time for which an event waits that is only [bookkeeping](Concern::Bookkeeping).
+const BOOKKEEPING_DELAY: Duration = Duration::from_millis(5);
 
 /// How long a replica that has lost its identity listens for its set before it may lead.
 const LISTENING: Duration = Duration::from_secs(1);
@@ -142,8 +142,10 @@ pub struct ReplicaNode<C> {
     abstains_until: Instant,
     /// The events for the engine's next turn.
     events: Vec<Event>,
-    /// When the last write of the log has ended.
-    written_at: Instant,
+    /// Since when some of them wait that are only bookkeeping.
+    waiting_since: Option<Instant>,
+    /// The deadline of the engine. It changes only in its turns.
+    core_due_at: Option<Instant>,
     /// Empty between turns. They keep their memory.
     arrived: Vec<NodeEvent>,
     output: Output,
@@ -226,7 +228,8 @@ impl<C: Consensus> ReplicaNode<C> {
                 _ => now,
             },
             events: refusal.into_iter().chain(differs.then_some(Event::Differs)).collect(),
-            written_at: now,
+            waiting_since: None,
+            core_due_at: core.deadline(),
             arrived: Vec::new(),
             output: Output::default(),
             wants_links: false,
@@ -300,7 +303,7 @@ impl<C: Consensus> ReplicaNode<C> {
                 (*decree > self.core.passed())
                     .then(|| self.summaries.differences.enter(&self.summaries.members));
             }
-            Event::Read(_) | Event::Closed(_) | Event::HandOver(_) => self.wants_links = true,
+            Event::Closed(_) | Event::HandOver(_) => self.wants_links = true,
             Event::Traffic(member) => {
                 self.links.moved(now, *member);
                 self.moving.push(*member);
@@ -333,7 +336,7 @@ impl<C: Consensus> ReplicaNode<C> {
         actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
         actions.push(Action::Flush);
         self.events.push(Event::Appended { through });
-        self.written_at = now;
+        self.waiting_since.get_or_insert(now);
     }
 
     /// The latest time for the next turn. `None` if only an event requires one.
@@ -342,21 +345,16 @@ impl<C: Consensus> ReplicaNode<C> {
         if self.is_persisting {
             return None;
         }
-        let events = match self.events[..] {
-            _ if self.wants_links || self.marks.are_due() => return Some(Instant(0)),
-            [] => None,
-            // The acknowledgement has left, so the engine can learn of the write together with the next vote.
-            [Event::Appended { .. }] if self.core.role() == Role::Secondary && self.identity.is_some() => {
-                Some(self.written_at + AFTER_WRITE)
-            }
-            _ => return Some(Instant(0)),
-        };
+        let has_work = self.wants_links || self.marks.are_due() || self.appends.has_progress();
+        if has_work || self.events.iter().any(|event| self.core.concern(event) != Concern::Bookkeeping) {
+            return Some(Instant(0));
+        }
+        let events =
+            self.events.first().map(|_| self.waiting_since.map_or(Instant(0), |at| at + BOOKKEEPING_DELAY));
         let identity = self.identity.as_ref().and_then(|identity| identity.deadline(&self.core));
         // A member without a timer would never notice that its application hangs, or that its files are gone.
-        let core = self
-            .core
-            .deadline()
-            .or_else(|| Some(self.absences.check_at()).filter(|_| self.identity.is_some()));
+        let core =
+            self.core_due_at.or_else(|| Some(self.absences.check_at()).filter(|_| self.identity.is_some()));
         [events, core, self.batch_delay.deadline(), self.links.deadline(), identity, self.wishes.look_at]
             .into_iter()
             .flatten()
@@ -366,6 +364,23 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Runs the engine once, over the events so far, the messages that have arrived and the requests that are due. Returns the time
     /// of the turn [PROTO-53].
     pub fn turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
+        self.run_turn(environment, actions, false)
+    }
+
+    /// For the simulator: like [`turn`](Self::turn), but also runs the steps that the events do not concern.
+    ///
+    /// # Panics
+    /// If one of those has an effect.
+    pub fn checked_turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
+        self.run_turn(environment, actions, true)
+    }
+
+    fn run_turn(
+        &mut self,
+        environment: &mut impl Environment,
+        actions: &mut Vec<Action>,
+        is_checked: bool,
+    ) -> Instant {
         if self.is_persisting {
             return environment.now();
         }
@@ -382,21 +397,31 @@ impl<C: Consensus> ReplicaNode<C> {
         self.watch_links(now, environment, actions);
         self.watch_wishes(now, is_due, actions);
         self.add_requests(now, actions);
-        if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
-            let links = environment.links();
-            self.identity.iter_mut().for_each(|identity| identity.machine.locate(&links));
-            self.events.push(Event::Links(links));
+        let mut concern = if is_due { Concern::Everything } else { self.concern_of_events(now) };
+        if is_checked && concern != Concern::Everything {
+            // What the time alone has made due would wait for the next turn without these events, too.
+            let events = mem::take(&mut self.events);
+            self.run_core(now, false, environment, actions);
+            self.events = events;
+            concern = self.concern_of_events(now);
         }
-
-        self.core.handle(now, mem::take(&mut self.events), &mut self.output);
-        self.events = mem::take(&mut self.output.emptied);
-        // An application that waits for a skip has no state to decide with, and its thread is busy with the search for one.
-        if self.settings.accept_all_messages || self.service.counts_without_state() {
-            self.accept_messages(now);
+        match concern {
+            Concern::Bookkeeping => drop(self.waiting_since.get_or_insert(now)),
+            Concern::Reads => {
+                self.core.handle_reads(now, mem::take(&mut self.events), &mut self.output);
+                self.end_core_turn(now, actions);
+            }
+            Concern::Everything => self.run_core(now, is_due, environment, actions),
         }
-        self.publish(now, actions);
-        self.identity.iter_mut().for_each(|identity| identity.follow(&self.core, is_due, actions));
-        self.marks.update(&self.core);
+        if is_checked && concern != Concern::Everything {
+            let count = self.output.effects.len();
+            self.run_core(now, false, environment, actions);
+            let skipped = &self.output.effects[count..];
+            assert!(
+                skipped.is_empty(),
+                "a turn for {concern:?} has skipped a step with effects: {skipped:?}"
+            );
+        }
         actions
             .extend(self.identity.as_mut().and_then(|identity| identity.step(now, &self.core, environment)));
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
@@ -420,6 +445,46 @@ impl<C: Consensus> ReplicaNode<C> {
             *self.state.stored.accepted.lock() = self.core.status().accepted;
         }
         now
+    }
+
+    /// The steps that all waiting events need.
+    fn concern_of_events(&self, now: Instant) -> Concern {
+        let is_late = |at: Option<Instant>| at.is_some_and(|at| at <= now);
+        let mut concerns = self.events.iter().map(|event| self.core.concern(event));
+        let common = concerns.next().filter(|first| concerns.all(|other| other == *first));
+        let is_due = self.wants_links
+            || is_late(self.core_due_at)
+            || is_late(self.waiting_since.map(|at| at + BOOKKEEPING_DELAY));
+        common.filter(|_| !is_due).unwrap_or(Concern::Everything)
+    }
+
+    /// Runs all steps of the engine, and records what they have changed.
+    fn run_core(
+        &mut self,
+        now: Instant,
+        is_due: bool,
+        environment: &impl Environment,
+        actions: &mut Vec<Action>,
+    ) {
+        if mem::take(&mut self.wants_links) || self.core_due_at.is_some_and(|deadline| deadline <= now) {
+            let links = environment.links();
+            self.identity.iter_mut().for_each(|identity| identity.machine.locate(&links));
+            self.events.push(Event::Links(links));
+        }
+        self.core.handle(now, mem::take(&mut self.events), &mut self.output);
+        // An application that waits for a skip has no state to decide with, and its thread is busy with the search for one.
+        if self.settings.accept_all_messages || self.service.counts_without_state() {
+            self.accept_messages(now);
+        }
+        self.end_core_turn(now, actions);
+        self.identity.iter_mut().for_each(|identity| identity.follow(&self.core, is_due, actions));
+        self.marks.update(&self.core);
+    }
+
+    fn end_core_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        self.events = mem::take(&mut self.output.emptied);
+        (self.waiting_since, self.core_due_at) = (None, self.core.deadline());
+        self.publish(now, actions);
     }
 
     /// Tells the engine what holds for the whole turn, before its other events.
@@ -450,9 +515,9 @@ impl<C: Consensus> ReplicaNode<C> {
 
     fn add_requests(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let admission = &self.state.admission;
-        self.batch_delay.set_pipelining(self.core.is_pipelining());
-        let (commands, since) = self.batch_delay.take(now, self.core.role() == Role::Primary, admission);
-        let forwards = admission.take_forwards();
+        let role = self.core.role();
+        self.batch_delay.set_pipelining(self.core.is_pipelining() && role == Role::Primary);
+        let Taken { commands, forwards, since } = self.batch_delay.take(now, role, admission);
         commands.iter().for_each(|command| self.note_change(command));
         self.events.extend(commands.into_iter().map(Event::Command));
         actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
@@ -517,6 +582,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_query = |event: &mut Event| matches!(event, Event::Message { from, .. } if from.direction == Direction::Learn);
         if self.identity.is_none() && self.events.iter_mut().any(is_query) {
             self.core.handle(now, self.events.extract_if(.., is_query).collect(), &mut self.output);
+            self.core_due_at = self.core.deadline();
             self.order_effects(now, actions);
         }
     }

@@ -134,10 +134,12 @@ impl<C: Consensus> ReplicaNode<C> {
         {
             self.wishes.note_answer(header.member, header.configuration);
         }
-        self.summaries.has_answer |= announcement.is_some();
         let (member, links) = (message.header().member, &mut self.links);
         let (before, has_other_limit) = (links.process(member), links.answered(now, message, announcement));
-        self.service.has_news |= links.process(member) != before;
+        let is_new_process = links.process(member) != before;
+        self.service.has_news |= is_new_process;
+        self.summaries.has_answer |=
+            announcement.is_some() && (is_new_process || message.kind() != Kind::ReadIndexResponse);
         if has_other_limit {
             self.agree_on_limit(now);
         }

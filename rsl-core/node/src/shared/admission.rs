@@ -76,11 +76,24 @@ struct State {
     forwards: Vec<Write>,
     /// When the first of `requests` was submitted.
     since: Option<Instant>,
-    /// A submitter wakes the loop when `requests` reaches this number.
+    /// A submitter wakes the loop when `requests` and `forwards` together reach this number.
     wanted: usize,
 }
 
+/// What the loop takes in one turn.
+#[derive(Debug, Default)]
+pub(crate) struct Taken {
+    pub(crate) commands: Vec<Command>,
+    pub(crate) forwards: Vec<Write>,
+    /// When the first request among the commands has arrived.
+    pub(crate) since: Option<Instant>,
+}
+
 impl State {
+    fn count(&self) -> usize {
+        self.requests.len() + self.forwards.len()
+    }
+
     /// Removes all waiting commands and returns them in order.
     fn take(&mut self) -> Vec<Command> {
         self.since = None;
@@ -205,7 +218,11 @@ impl Admission {
             exclusive: grouping != Grouping::Batched,
             last_decree: grouping == Grouping::LastDecree,
         });
-        if state.requests.len() >= state.wanted {
+        self.note_arrival(state);
+    }
+
+    fn note_arrival(&self, state: &State) {
+        if state.count() >= state.wanted {
             self.is_due.store(true, Ordering::Release);
         }
     }
@@ -221,6 +238,7 @@ impl Admission {
         self.check_space(len)?;
         self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
         state.forwards.push(write);
+        self.note_arrival(&state);
         Ok(())
     }
 
@@ -254,11 +272,10 @@ impl Admission {
         state.open
     }
 
-    /// Returns everything accepted since the last call, in order, and when the first request arrived.
-    pub(crate) fn take(&self) -> (Vec<Command>, Option<Instant>) {
+    /// Returns everything accepted since the last call, in order.
+    pub(crate) fn take(&self) -> Taken {
         let mut state = self.state.lock();
-        let since = state.since;
-        (state.take(), since)
+        Taken { since: state.since, commands: state.take(), forwards: std::mem::take(&mut state.forwards) }
     }
 
     /// Sets the number of waiting requests at which submitters wake the loop. Returns how many requests wait; if
@@ -268,7 +285,7 @@ impl Admission {
         let mut state = self.state.lock();
         state.wanted = wanted;
         self.is_due.store(false, Ordering::Release);
-        if state.draining || !state.waiting.is_empty() { usize::MAX } else { state.requests.len() }
+        if state.draining || !state.waiting.is_empty() { usize::MAX } else { state.count() }
     }
 
     /// Whether a submitter must wake the loop.
@@ -390,7 +407,7 @@ mod tests {
         assert_eq!(submit(&admission, b"last", Grouping::LastDecree), Ok(()));
         assert_eq!(batched(), Err(Refused::ShuttingDown));
         assert!(admission.is_draining());
-        assert_eq!(waiting(admission.take().0), [(7, false, false), (7, true, true)]);
+        assert_eq!(waiting(admission.take().commands), [(7, false, false), (7, true, true)]);
         admission.close();
         assert_eq!(batched(), Err(Refused::NotPrimary));
 
@@ -409,7 +426,7 @@ mod tests {
         admission.open();
         assert_eq!(submit(&admission, b"x", Grouping::Batched), Ok(()));
         assert_eq!(admission.close().len(), 1);
-        assert!(!admission.is_open() && admission.take().0.is_empty());
+        assert!(!admission.is_open() && admission.take().commands.is_empty());
         admission.shut_down();
         admission.open();
         assert!(!admission.is_open());
@@ -430,8 +447,8 @@ mod tests {
         assert_eq!(change(2), Err(Refused::ShuttingDown));
         let order =
             [(7, false, false), (1, true, false), (7, false, false), (0, false, false), (7, true, true)];
-        assert_eq!(waiting(admission.take().0), order);
-        assert!(admission.take().0.is_empty());
+        assert_eq!(waiting(admission.take().commands), order);
+        assert!(admission.take().commands.is_empty());
         admission.close();
         assert!(!admission.relinquish());
     }

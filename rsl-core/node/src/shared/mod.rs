@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+pub(crate) use self::admission::Taken;
 pub use self::admission::{Admission, Grouping, Stopwatch};
 pub use self::agreed::AgreedDigest;
 pub(crate) use self::agreed::Agreement;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::earlier::{input_or_notice, split};
 use super::{
-    Absence, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken, Recovered,
-    Restart, Role, Settings, Status, Unready, Wait, Window,
+    Absence, Concern, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken,
+    Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
 };
 use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
@@ -33,6 +33,11 @@ pub trait Consensus: Sized + Send {
         let inputs = events.into_iter().filter_map(|event| input_or_notice(event, |notice| self.notice(notice))).collect();
         self.step(now, inputs, output);
     }
+
+    /// The steps of a turn that this event needs.
+    fn concern(&self, _: &Event) -> Concern { Concern::Everything }
+    /// A turn for events that concern only reads.
+    fn handle_reads(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) { self.handle(now, events, output) }
 
     /// [`open`](Self::open) with the defaults.
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self;
@@ -180,6 +185,10 @@ impl Consensus for Engine {
         (self.cx.accepted.position(), self.cx.configuration.number)
     }
 
+    fn concern(&self, event: &Event) -> Concern {
+        Engine::concern(self, event)
+    }
+
     fn unready(&self, now: Instant) -> Option<Unready> {
         Engine::unready(self, now)
     }
@@ -196,6 +205,7 @@ impl Consensus for Engine {
 
     forward! { &mut self:
         handle(now: Instant, events: Vec<Event>, output: &mut Output),
+        handle_reads(now: Instant, events: Vec<Event>, output: &mut Output),
         notice(notice: Notice<'_>),
         step(now: Instant, inputs: Vec<Input>, output: &mut Output),
         turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),

@@ -50,6 +50,7 @@
 //! |---|---|
 //! | `core.rs` | the list of parts; start and end |
 //! | `turn.rs` | the order of a turn, commands, timers, and when the next turn is due |
+//! | `concern.rs` | which steps of a turn an event needs |
 //! | `receive.rs` | checks every message and calls its handler; answers queries |
 //! | `accepting.rs` | accepts votes, promises ballots, logs both, passes what is chosen |
 //! | `electing.rs` | status round, admission, election, every change of role |
@@ -131,6 +132,8 @@
 //! 12. `ReadIndex::run`, `Subscription::run`, `run_heartbeats`: read index queries and heartbeats.
 //! 13. `Snapshot::check`: the invariants.
 //!
+//! [`Engine::handle_reads`] runs only the steps 1, 6, the first part of 12, and 13.
+//!
 //! # What waits for the log
 //!
 //! Every answer about accepted votes and promises waits until all records before it are durable (`Emitter::send`). Votes
@@ -160,6 +163,7 @@ mod bootstrap;
 mod catching_up;
 mod checkpointing;
 mod claims;
+mod concern;
 mod consensus;
 mod context;
 mod core;
@@ -203,6 +207,7 @@ mod tests;
 pub use self::core::Engine;
 pub use admission::{Founding, Wait};
 pub use claims::Claim;
+pub use concern::Concern;
 pub use consensus::Consensus;
 pub use context::Role;
 pub use earlier::{Input, Notice, Options, Settings};

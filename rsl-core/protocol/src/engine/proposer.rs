@@ -397,6 +397,16 @@ impl Proposer {
         is_in_flight
     }
 
+    /// Whether the oldest vote in flight lacks acknowledgements, so that the end of a write here cannot choose it.
+    pub(super) fn awaits_acknowledgements(&self, cx: &Context) -> bool {
+        let oldest = self.outstanding.front();
+        oldest.is_some_and(|oldest| self.acknowledgements_of(oldest.vote.decree()) < cx.others_needed())
+    }
+
+    fn acknowledgements_of(&self, decree: Decree) -> usize {
+        self.acks.values().filter(|acknowledged| **acknowledged >= decree).count()
+    }
+
     /// Takes the oldest vote in flight if it is chosen. A checkpoint that is due needs the own copy to be durable.
     pub(super) fn take_chosen(
         &mut self,
@@ -404,8 +414,7 @@ impl Proposer {
         checkpoints: &Checkpointing,
         subscription: &Subscription,
     ) -> Option<Outstanding> {
-        let decree = self.outstanding.front()?.vote.decree();
-        let acks = self.acks.values().filter(|acknowledged| **acknowledged >= decree).count();
+        let acks = self.acknowledgements_of(self.outstanding.front()?.vote.decree());
         if acks < cx.others_needed() {
             return None;
         }

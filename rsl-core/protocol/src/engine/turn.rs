@@ -42,6 +42,30 @@ impl Engine {
         }
     }
 
+    /// Like [`handle`](Self::handle) before the deadline, for events that [concern](Self::concern) only reads.
+    pub fn handle_reads(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
+        assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
+        self.cx.now = now;
+        self.out.swap(&mut output.effects);
+        let (before, mut deferred) = (Snapshot::of(self), std::mem::take(&mut self.deferred));
+        events.drain(..).for_each(|event| self.take_event(event, &mut deferred));
+        self.on_messages(&mut deferred.messages);
+        self.deferred = deferred;
+        self.run_reads();
+        before.check(self);
+        self.out.swap(&mut output.effects);
+        output.emptied = kept(events);
+        output.reads = self.reads.take_found().max(output.reads);
+        output.lease = self.lease_until();
+    }
+
+    fn run_reads(&mut self) {
+        if self.reads.has_waiting() && self.lease_until().is_some() {
+            self.reads.serve_under_lease(&self.cx);
+        }
+        self.reads.run(&self.cx, &mut self.out, &self.proposer);
+    }
+
     /// Handles the events, proposals and timers. The documentation of the module lists the steps [PROTO-53].
     pub(super) fn run_turn(&mut self, now: Instant, events: &mut Vec<Event>, effects: &mut Vec<Effect>) {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
@@ -81,10 +105,7 @@ impl Engine {
             &self.subscription,
         );
         self.pass_chosen();
-        if self.reads.has_waiting() && self.lease_until().is_some() {
-            self.reads.serve_under_lease(&self.cx);
-        }
-        self.reads.run(&self.cx, &mut self.out, &self.proposer);
+        self.run_reads();
         self.subscription.run(&self.cx, &mut self.out, &self.forwarder);
         self.run_heartbeats();
         before.check(self);

@@ -36,7 +36,9 @@ impl Replica {
         }
         let until = shared.clock.now() + timeout;
         shared.forward(Write { payload: request.into(), token: RequestToken(cookie.0), until })?;
-        shared.mailbox.wake();
+        if shared.admission.is_due() {
+            shared.mailbox.wake();
+        }
         Ok(())
     }
 

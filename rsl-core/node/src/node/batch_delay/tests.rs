@@ -26,8 +26,9 @@ impl Fixture {
     /// The number of requests sent after that time.
     fn take(&mut self, micros: u64) -> usize {
         self.now = self.now + Duration::from_micros(micros);
-        let (commands, _) = self.batch_delay.take(self.now, true, &self.admission);
-        commands
+        self.batch_delay
+            .take(self.now, Role::Primary, &self.admission)
+            .commands
             .iter()
             .map(|command| match command {
                 Command::Replicate(requests) => requests.len(),
@@ -120,7 +121,9 @@ fn what_is_not_a_request_is_not_kept_waiting() {
         }
         fixture.pass(0);
         assert_eq!(fixture.batch_delay.deadline(), Some(Instant(0)), "{last}");
-        assert!(!fixture.batch_delay.take(fixture.now, true, &fixture.admission).0.is_empty());
+        assert!(
+            !fixture.batch_delay.take(fixture.now, Role::Primary, &fixture.admission).commands.is_empty()
+        );
     }
     let mut fixture = Fixture::new();
     fixture.submit(8);
@@ -183,7 +186,8 @@ fn nothing_waits_for_ever() {
     assert_eq!(fixture.take(4999), 0);
     assert_eq!(fixture.take(1), 5);
     fixture.submit(1);
-    let (commands, _) = fixture.batch_delay.take(fixture.now, false, &fixture.admission);
+    let Taken { commands, .. } =
+        fixture.batch_delay.take(fixture.now, Role::Initializing, &fixture.admission);
     assert_eq!(commands.len(), 1);
     assert_eq!(fixture.batch_delay.deadline(), None);
 }
@@ -272,9 +276,35 @@ fn votes_of_an_earlier_term_are_not_overdue() {
     let mut fixture = far_primary();
     fixture.submit(1);
     assert_eq!(fixture.take(0), 1);
-    fixture.batch_delay.take(fixture.now, false, &fixture.admission);
+    fixture.batch_delay.take(fixture.now, Role::Initializing, &fixture.admission);
     for pause in [1_000_000, 1000] {
         fixture.submit(1);
         assert_eq!(fixture.take(pause), 1);
     }
+}
+
+/// The clients of a secondary share a batch too, and none waits long for a primary that does not answer.
+#[test]
+fn forwarded_requests_are_batched() {
+    let Fixture { mut batch_delay, admission, .. } = Fixture::new();
+    let at = |micros| Instant(0) + Duration::from_micros(micros);
+    let forward = |count| {
+        for _ in 0..count {
+            let (payload, token) = (Bytes::from_static(b"x"), crate::engine::RequestToken(1));
+            admission.forward(crate::engine::Write { payload, token, until: at(1_000_000) }).unwrap();
+        }
+        admission.is_due()
+    };
+    let taken = |batch_delay: &mut BatchDelay, micros| {
+        batch_delay.take(at(micros), Role::Secondary, &admission).forwards.len()
+    };
+    assert!(forward(2));
+    assert_eq!((taken(&mut batch_delay, 0), taken(&mut batch_delay, 1)), (2, 0));
+    assert!(!forward(2), "a batch is on its way");
+    batch_delay.forwards_ended(at(1000), &admission);
+    assert_eq!((forward(1), taken(&mut batch_delay, 1100)), (false, 0));
+    assert_eq!((forward(1), taken(&mut batch_delay, 1200)), (true, 4));
+    forward(1);
+    assert_eq!(batch_delay.deadline(), Some(at(6200)));
+    assert_eq!(taken(&mut batch_delay, 6200), 1);
 }

@@ -63,11 +63,11 @@ fn what_is_accepted_comes_out_once() {
         let admission = admission();
         admission.open();
         let threads = [submitter(&admission, &[1, 2]), submitter(&admission, &[11])];
-        let mut out = cookies(admission.take().0);
+        let mut out = cookies(admission.take().commands);
         out.extend(cookies(admission.close()));
         admission.open();
         let accepted = threads.map(|thread| thread.join().unwrap());
-        out.extend(cookies(admission.take().0));
+        out.extend(cookies(admission.take().commands));
         for accepted in &accepted {
             let of_thread: Vec<u64> = out.iter().copied().filter(|c| accepted.contains(c)).collect();
             assert_eq!(&of_thread, accepted);
@@ -88,7 +88,7 @@ fn nothing_is_accepted_behind_the_end() {
         assert!(submit(&admission, 21, Grouping::Batched).is_err());
         admission.open();
         let accepted: Vec<u64> = threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
-        assert!(admission.take().0.is_empty());
+        assert!(admission.take().commands.is_empty());
         out.sort_unstable();
         let mut accepted = accepted;
         accepted.sort_unstable();
@@ -110,7 +110,7 @@ fn one_is_the_last() {
         let batched = submit(&admission, 3, Grouping::Batched).is_ok();
         let accepted = threads.map(|thread| thread.join().unwrap());
         assert_eq!(accepted.iter().filter(|&&ok| ok).count(), 1);
-        let out = cookies(admission.take().0);
+        let out = cookies(admission.take().commands);
         assert_eq!(out.last(), Some(if accepted[0] { &1 } else { &2 }));
         assert_eq!(out.len(), 1 + usize::from(batched));
         assert!(admission.is_draining());
@@ -126,13 +126,13 @@ fn the_bound_holds() {
         let threads = [submitter(&admission, &[1, 2]), submitter(&admission, &[11, 12])];
         let mut executed = 0;
         for _ in 0..2 {
-            let taken = cookies(admission.take().0);
+            let taken = cookies(admission.take().commands);
             assert!(admission.queued.load(Ordering::Relaxed) <= LIMIT);
             taken.iter().for_each(|_| admission.executed(1));
             executed += taken.len();
         }
         let accepted: usize = threads.into_iter().map(|thread| thread.join().unwrap().len()).sum();
-        let rest = cookies(admission.take().0);
+        let rest = cookies(admission.take().commands);
         assert_eq!(accepted, executed + rest.len());
         assert!(accepted >= 3);
         rest.iter().for_each(|_| admission.executed(1));
@@ -168,10 +168,10 @@ fn a_change_keeps_its_place() {
                 submit(&admission, 3, Grouping::Batched).unwrap();
             })
         };
-        let mut out = cookies(admission.take().0);
+        let mut out = cookies(admission.take().commands);
         changer.join().unwrap();
         assert_eq!(other.join().unwrap(), [11]);
-        out.extend(cookies(admission.take().0));
+        out.extend(cookies(admission.take().commands));
         out.retain(|&cookie| cookie != 11);
         assert_eq!(out, [1, 2, 3]);
     });

@@ -1,0 +1,55 @@
+//! Which steps of a turn an event needs. Under load, most events need few of them or none.
+
+use super::context::Role;
+use super::core::Engine;
+use super::input::Event;
+use crate::wire::{Kind, Message};
+
+/// The steps that an event needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concern {
+    /// None for now. It has no effect by itself, and can wait a few milliseconds for another event.
+    Bookkeeping,
+    /// Those of [`Engine::handle_reads`].
+    Reads,
+    /// All.
+    Everything,
+}
+
+impl Engine {
+    /// What this event needs in the present state, while the [deadline](Self::deadline) is not reached.
+    #[must_use]
+    pub fn concern(&self, event: &Event) -> Concern {
+        let leads = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();
+        let follows = self.cx.role == Role::Secondary;
+        match event {
+            _ if self.cx.stopped || !(leads || follows) => Concern::Everything,
+            Event::Appended { .. }
+                if self.has_log_backlog() || self.checkpoints.save_is_due(&self.cx, &self.subscription) =>
+            {
+                Concern::Everything
+            }
+            // The acknowledgement of a secondary leaves without its engine.
+            Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
+                Concern::Bookkeeping
+            }
+            Event::Message { message: Message::VoteAccepted(ack), .. }
+                if leads && ack.ballot == self.cx.promised && ack.decree == self.cx.passed =>
+            {
+                Concern::Bookkeeping
+            }
+            Event::Read(_) => Concern::Reads,
+            Event::Message { message, .. } => match message.kind() {
+                Kind::ReadIndexQuery => Concern::Reads,
+                // The answer to a secondary may say that its newest vote is chosen.
+                Kind::ReadIndexResponse
+                    if leads && message.header().configuration == self.cx.configuration.number =>
+                {
+                    Concern::Reads
+                }
+                _ => Concern::Everything,
+            },
+            _ => Concern::Everything,
+        }
+    }
+}
