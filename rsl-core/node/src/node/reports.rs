@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use super::absences::News;
-use super::differences::{Difference, Finding};
+use super::checks::differences::{Difference, Finding};
+use super::readiness::News;
 use crate::engine::Report;
 use crate::format::Subject;
 use crate::types::{Instant, LogLimit, MemberId};

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::Service;
 use crate::engine::Consensus;
-use crate::node::ReplicaNode;
+use crate::node::context::Context;
+use crate::node::peers::Peers;
 use crate::shared::{AgreedDigest, Applied};
 use crate::types::{Decree, Instant, MemberId};
 
@@ -38,17 +40,15 @@ fn agree(voters: &[(Option<u32>, Option<u64>)]) -> Option<(u64, u32)> {
     candidates.filter_map(|(_, digest)| *digest).find(has_majority).map(|digest| (digest, lowest))
 }
 
-impl<C: Consensus> ReplicaNode<C> {
+impl Service {
     /// The newest digest that the voters agree on, unless the log has it.
-    pub(super) fn unrecorded_digest(&self) -> Option<AgreedDigest> {
-        let (shared, own) = (&self.state.service, self.settings.engine.member);
+    pub(super) fn unrecorded_digest(&self, cx: &Context<impl Consensus>) -> Option<AgreedDigest> {
+        let (shared, own) = (&cx.state.service, cx.settings.engine.member);
         let (version, applied) = (shared.traits.get()?.version, shared.applied.lock());
         let own_digests = Vec::from_iter(applied.digests.iter().copied());
         let mut known = BTreeMap::new();
-        for member in &self.service.present {
-            known.extend(
-                self.service.report_of(*member).map(|report| (*member, (report.version, &*report.digests))),
-            );
+        for member in &self.present {
+            known.extend(self.report_of(*member).map(|report| (*member, (report.version, &*report.digests))));
         }
         known.insert(own, (version, &own_digests));
         let agreed_at = |decree: Decree| {
@@ -56,7 +56,7 @@ impl<C: Consensus> ReplicaNode<C> {
                 let (version, digests) = known.get(&id).copied().unzip();
                 (version, digests.and_then(|all| Some(all.iter().find(|(at, _)| *at == decree)?.1)))
             };
-            let voters = self.summaries.members.nodes.iter().filter(|node| node.is_voting());
+            let voters = cx.members.nodes.iter().filter(|node| node.is_voting());
             let (digest, version) = agree(&Vec::from_iter(voters.map(|node| word(node.id))))?;
             Some(AgreedDigest { decree, digest, version })
         };
@@ -66,27 +66,32 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a
     /// later digest, and a member that has left one out to save time is confirmed only by the next.
-    pub(super) fn wanted_digest(&self, applied: &Applied) -> Option<Decree> {
-        self.state.service.reproduced(applied)?;
+    pub(super) fn wanted_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Decree> {
+        cx.state.service.reproduced(applied)?;
         let is_left_out = applied.digests.back().is_none_or(|(at, _)| *at < applied.checked_at);
-        let saved = self.files.current_checkpoint().filter(|_| !self.state.stored.is_on());
+        let saved = cx.files.current_checkpoint().filter(|_| !cx.state.stored.is_on());
         saved.max(applied.to_cover).max(is_left_out.then_some(applied.checked_at))
     }
 
     /// Finds out whether an agreed digest has confirmed all that the member has loaded and replayed, and whether one can come at all.
-    pub(super) fn watch_confirmation(&mut self, now: Instant) {
-        let shared = &self.state.service;
+    pub(super) fn watch_confirmation(
+        &mut self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+    ) {
+        let shared = &cx.state.service;
         let (reproduced, changed_at) = {
             let applied = shared.applied.lock();
             (shared.reproduced(&applied), applied.changed_at)
         };
-        let progress = &self.state.progress;
-        let is_served = self.core.unready(now).is_none();
-        self.service.served_at = self.service.served_at.filter(|_| !is_served).or(Some(now));
-        if self.service.confirmation == Confirmation::Early && is_served {
-            self.service.confirmation = Confirmation::Awaits(self.core.accepted());
+        let progress = &cx.state.progress;
+        let is_served = cx.core.unready(now).is_none();
+        self.served_at = self.served_at.filter(|_| !is_served).or(Some(now));
+        if self.confirmation == Confirmation::Early && is_served {
+            self.confirmation = Confirmation::Awaits(cx.core.accepted());
         }
-        let is_given = match self.service.confirmation {
+        let is_given = match self.confirmation {
             Confirmation::Early => false,
             Confirmation::Awaits(needed) => {
                 progress.finished() >= needed && reproduced >= Some(needed.min(changed_at))
@@ -94,29 +99,28 @@ impl<C: Consensus> ReplicaNode<C> {
             Confirmation::Given => true,
         };
         if is_given {
-            self.service.confirmation = Confirmation::Given;
+            self.confirmation = Confirmation::Given;
         }
         // Beside an earlier release, or a build without digests, no agreement may ever come.
         let gives_none = |member: &MemberId| {
-            self.links.is_earlier_release(*member)
-                || self.service.report_of(*member).is_some_and(|report| report.reproduced.is_none())
+            peers.links.is_earlier_release(*member)
+                || self.report_of(*member).is_some_and(|report| report.reproduced.is_none())
         };
         // Nor does it while the new members of a set need its first checkpoint to make a majority.
-        let is_first_needed = self.files.current_checkpoint().is_none()
-            && self.state.configuration.lock().number > 1
-            && self.service.served_at.is_some_and(|at| now.since(at) >= WITHOUT_SERVICE);
-        let cannot_agree = is_first_needed || self.service.connected.iter().any(gives_none);
+        let is_first_needed = cx.files.current_checkpoint().is_none()
+            && cx.state.configuration.lock().number > 1
+            && self.served_at.is_some_and(|at| now.since(at) >= WITHOUT_SERVICE);
+        let cannot_agree = is_first_needed || self.connected.iter().any(gives_none);
         shared.cannot_agree.store(cannot_agree, Ordering::Relaxed);
-        self.service.is_unconfirmed =
-            !is_given && reproduced.is_some() && !cannot_agree && !self.state.stored.is_on();
+        self.is_unconfirmed = !is_given && reproduced.is_some() && !cannot_agree && !cx.state.stored.is_on();
     }
 
     /// Why a rolling upgrade must not continue with the next member.
-    pub(in crate::node) fn awaited_confirmation(&self) -> Option<String> {
-        let shared = &self.state.service;
+    pub(crate) fn awaited_confirmation(&self, cx: &Context<impl Consensus>) -> Option<String> {
+        let shared = &cx.state.service;
         let is_newer =
             || Some(shared.applied.lock().rules.version) < shared.traits.get().map(|traits| traits.version);
-        (self.service.is_unconfirmed && is_newer()).then(|| {
+        (self.is_unconfirmed && is_newer()).then(|| {
             "its build is newer than the set, and has yet to reproduce an agreed digest of the state \
              (see docs/RECOVERY.md#a-build-reads-the-history-differently)"
                 .to_owned()
@@ -124,13 +128,12 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Tells a caller that waits for a checkpoint when that has failed its proof at all other members.
-    pub(super) fn note_failed_proofs(&self) {
-        let reports =
-            self.service.present.iter().filter_map(|member| Some((member, self.service.report_of(*member)?)));
+    pub(super) fn note_failed_proofs(&self, cx: &Context<impl Consensus>) {
+        let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let failures: Option<Vec<_>> =
             reports.map(|(member, report)| Some((member, report.failed_proof.as_ref()?))).collect();
         let first = failures.and_then(|failures| failures.first().copied());
-        *self.state.service.failed_proof_of_others.lock() =
+        *cx.state.service.failed_proof_of_others.lock() =
             first.map(|(member, why)| format!("at member {member}, {}", String::from_utf8_lossy(why)));
     }
 }

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use super::Service;
 use crate::engine::Consensus;
 use crate::format::Subject;
-use crate::node::ReplicaNode;
-use crate::node::differences::{Decrees, Difference, Differences, Finding, GRACE};
+use crate::node::checks::differences::{Decrees, Difference, Differences, Finding, GRACE};
+use crate::node::context::Context;
 use crate::shared::{Applied, Span, span_of};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 use crate::wire::ServiceReport;
@@ -117,16 +118,15 @@ impl Comparison {
     }
 }
 
-impl<C: Consensus> ReplicaNode<C> {
+impl Service {
     /// The gravest difference in the answers, and that in the states.
-    pub(in crate::node) fn compare_service(&mut self, now: Instant) -> Vec<Finding> {
-        let shared = &self.state.service;
-        let Some(traits) = shared.traits.get().filter(|_| !self.state.progress.lacks_state()) else {
+    pub(crate) fn compare(&mut self, cx: &Context<impl Consensus>, now: Instant) -> Vec<Finding> {
+        let shared = &cx.state.service;
+        let Some(traits) = shared.traits.get().filter(|_| !cx.state.progress.lacks_state()) else {
             return Vec::new();
         };
-        let (own, members, comparison) =
-            (self.settings.engine.member, &self.summaries.members, &mut self.service.comparison);
-        let reports = self.service.heard.iter().map(|(member, heard)| (*member, &heard.report));
+        let (own, members, comparison) = (cx.settings.engine.member, &cx.members, &mut self.comparison);
+        let reports = self.heard.iter().map(|(member, heard)| (*member, &heard.report));
         let reports: Reports<'_> = reports.filter(|(_, report)| report.version == traits.version).collect();
         let skips = shared.repairs.lock().skips.clone();
         let applied = &mut *shared.applied.lock();
@@ -134,7 +134,7 @@ impl<C: Consensus> ReplicaNode<C> {
         comparison.compare_answers(now, applied, members, &reports);
         let of_answers = comparison.answers.judge(now, own, members).map(|difference| Finding {
             first: comparison.first_of(difference, applied),
-            stops: self.settings.stop_if_answers_differ,
+            stops: cx.settings.stop_if_answers_differ,
             ..Finding::of(Subject::Answers, difference)
         });
         // A member that was away may have applied a command that the others have skipped since [V7-52].
@@ -146,9 +146,7 @@ impl<C: Consensus> ReplicaNode<C> {
                 comparison
                     .judge_states(now, (own, applied.digests.make_contiguous()), members, &reports)
                     // The log will say the same, and that stop ends with a better build.
-                    .filter(|difference| {
-                        !(self.service.is_unconfirmed && matches!(difference, Difference::Own(_)))
-                    })
+                    .filter(|difference| !(self.is_unconfirmed && matches!(difference, Difference::Own(_))))
             });
         of_answers
             .into_iter()

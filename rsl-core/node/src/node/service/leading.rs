@@ -4,8 +4,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::Service;
 use crate::engine::Consensus;
-use crate::node::ReplicaNode;
+use crate::node::context::Context;
+use crate::node::peers::Peers;
 use crate::replicated::{Kind, Time};
 use crate::shared::{AgreedDigest, Cookie, Grouping};
 use crate::types::{Decree, Instant, MemberId};
@@ -44,48 +46,40 @@ impl Leading {
     }
 }
 
-impl<C: Consensus> ReplicaNode<C> {
-    fn others(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.summaries
-            .members
-            .nodes
-            .iter()
-            .map(|node| node.id)
-            .filter(|member| *member != self.settings.engine.member)
-    }
+fn others(cx: &Context<impl Consensus>) -> impl Iterator<Item = MemberId> {
+    cx.members.nodes.iter().map(|node| node.id).filter(|member| *member != cx.settings.engine.member)
+}
 
+impl Service {
     /// Says whether the members can read idempotency keys. One that is down counts with the release that it had last [V7-62].
-    pub(super) fn watch_releases(&self) {
-        let has_keys = || self.others().map(|member| self.has_feature(member, Announcement::KEYS));
-        let all_have = !self.summaries.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
-        self.state.service.knows_keys.store(all_have, Ordering::Release);
-        self.state.service.lacks_keys.store(has_keys().any(|has| has == Some(false)), Ordering::Release);
+    pub(super) fn watch_releases(&self, cx: &Context<impl Consensus>, peers: Peers<'_>) {
+        let has_keys = || others(cx).map(|member| peers.has_feature(member, Announcement::KEYS));
+        let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
+        cx.state.service.knows_keys.store(all_have, Ordering::Release);
+        cx.state.service.lacks_keys.store(has_keys().any(|has| has == Some(false)), Ordering::Release);
     }
 
-    pub(super) fn watch_versions(&mut self) {
-        let (shared, service) = (&self.state.service, &self.service);
+    pub(super) fn watch_versions(&mut self, cx: &Context<impl Consensus>, peers: Peers<'_>) {
+        let shared = &cx.state.service;
         let Some(traits) = shared.traits.get() else { return };
-        let version_of = |member| match service.report_of(member) {
+        let version_of = |member| match self.report_of(member) {
             Some(report) => Some(report.version),
-            None => {
-                (service.connected.contains(&member) && self.links.is_earlier_release(member)).then_some(0)
-            }
+            None => (self.connected.contains(&member) && peers.links.is_earlier_release(member)).then_some(0),
         };
-        let of_others = self.others().filter_map(version_of).min();
+        let of_others = others(cx).filter_map(version_of).min();
         *shared.lowest_version.lock() = of_others;
         let lowest = of_others.unwrap_or(u32::MAX).min(traits.version);
         // A silent member may have any version.
-        let are_all_known = self.others().all(|member| version_of(member).is_some())
-            && !self.summaries.members.nodes.is_empty();
+        let are_all_known =
+            others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
         // The oldest releases end at a request that has no command.
-        let are_all_able = !service.connected.iter().any(|member| self.links.is_earlier_release(*member));
+        let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let unrecorded =
-            (are_all_able && self.state.admission.is_open()).then(|| self.unrecorded_digest()).flatten();
+            (are_all_able && cx.state.admission.is_open()).then(|| self.unrecorded_digest(cx)).flatten();
         let applied = shared.applied.lock();
-        let reports = || self.others().filter_map(|member| service.report_of(member));
+        let reports = || others(cx).filter_map(|member| self.report_of(member));
         let to_reproduce = (are_all_known && lowest > applied.rules.version).then(|| {
-            service
-                .leading
+            self.leading
                 .to_reproduce
                 .unwrap_or(applied.agreement.newest.decree.max(applied.agreement.expected.decree))
         });
@@ -94,11 +88,11 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
         let after = reports()
             .filter_map(|report| report.wants_digest_after)
-            .chain(self.wanted_digest(&applied))
+            .chain(self.wanted_digest(cx, &applied))
             .max()
             .filter(|at| *at >= applied.checked_at.max(Decree(1)));
         let is_wanted = applied.is_unchecked || !is_reproduced || after.is_some();
-        let leading = &mut self.service.leading;
+        let leading = &mut self.leading;
         leading.awaited_after = after;
         (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
         leading.higher_version = (to_reproduce.is_some() && is_reproduced).then_some(lowest);
@@ -106,66 +100,70 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// It runs in every turn, so that a new primary raises the version at once.
-    pub(super) fn submit_own_requests(&mut self, now: Instant) {
-        if let Some(version) = self.service.leading.higher_version
-            && now >= self.service.leading.version_at
-            && self.submit_own(Kind::Version(version), None).is_ok()
+    pub(super) fn submit_own_requests(&mut self, cx: &Context<impl Consensus>, now: Instant) {
+        if let Some(version) = self.leading.higher_version
+            && now >= self.leading.version_at
+            && self.submit_own(cx, Kind::Version(version), None).is_ok()
         {
-            (self.service.leading.higher_version, self.service.leading.version_at) =
-                (None, now + REPEAT_PAUSE);
+            (self.leading.higher_version, self.leading.version_at) = (None, now + REPEAT_PAUSE);
         }
-        let (last, again_at) = self.service.leading.submitted;
-        if let Some(agreed) = self.service.leading.unrecorded.take()
+        let (last, again_at) = self.leading.submitted;
+        if let Some(agreed) = self.leading.unrecorded.take()
             && (agreed != last || now >= again_at)
-            && self.submit_own(Kind::Agreed(agreed), None).is_ok()
+            && self.submit_own(cx, Kind::Agreed(agreed), None).is_ok()
         {
-            self.service.leading.submitted = (agreed, now + REPEAT_PAUSE);
+            self.leading.submitted = (agreed, now + REPEAT_PAUSE);
         }
-        let is_demanded = self.service.leading.awaited_after > self.service.leading.demanded_after;
-        if self.service.leading.is_unchecked
-            && (is_demanded || now >= self.service.leading.check_at)
-            && self.submit_own(Kind::Check { is_demanded }, None).is_ok()
+        let is_demanded = self.leading.awaited_after > self.leading.demanded_after;
+        if self.leading.is_unchecked
+            && (is_demanded || now >= self.leading.check_at)
+            && self.submit_own(cx, Kind::Check { is_demanded }, None).is_ok()
         {
-            let (leading, took) = (&mut self.service.leading, self.state.service.applied.lock().digest_took);
+            let (leading, took) = (&mut self.leading, cx.state.service.applied.lock().digest_took);
             (leading.is_unchecked, leading.has_new_process) = (false, false);
             leading.demanded_after = leading.demanded_after.max(leading.awaited_after);
             leading.check_at = now + CHECK_PAUSE.max(took * CHECK_SHARE);
         }
     }
 
-    fn submit_own(&self, kind: Kind, time: Option<Time>) -> Result<(), crate::Refused> {
-        if !self.state.admission.is_open() {
+    fn submit_own(
+        &self,
+        cx: &Context<impl Consensus>,
+        kind: Kind,
+        time: Option<Time>,
+    ) -> Result<(), crate::Refused> {
+        if !cx.state.admission.is_open() {
             return Err(crate::Refused::NotPrimary);
         }
-        self.state.admission.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
+        cx.state.admission.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
     }
 
-    pub(super) fn demand_check(&self) -> Result<(), String> {
-        if !self.state.service.traits.get().is_some_and(|traits| traits.has_digest) {
+    pub(super) fn demand_check(&self, cx: &Context<impl Consensus>, peers: Peers<'_>) -> Result<(), String> {
+        if !cx.state.service.traits.get().is_some_and(|traits| traits.has_digest) {
             return Err("its application offers no digest".to_owned());
         } else if let Some(member) =
-            self.service.connected.iter().find(|member| self.links.is_earlier_release(**member))
+            self.connected.iter().find(|member| peers.links.is_earlier_release(**member))
         {
             return Err(format!("member {member} runs an earlier release, which takes no digests"));
         }
-        self.submit_own(Kind::Check { is_demanded: true }, None).map_err(|why| why.to_string())
+        self.submit_own(cx, Kind::Check { is_demanded: true }, None).map_err(|why| why.to_string())
     }
 
-    pub(super) fn reset_time(&self, now: Instant) -> Result<(), String> {
-        let shared = &self.state.service;
+    pub(super) fn reset_time(&self, cx: &Context<impl Consensus>, now: Instant) -> Result<(), String> {
+        let shared = &cx.state.service;
         if !shared.has_time() {
             return Err("its application keeps no time".to_owned());
-        } else if let Some(member) = self.others().find(|member| self.service.report_of(*member).is_none()) {
+        } else if let Some(member) = others(cx).find(|member| self.report_of(*member).is_none()) {
             return Err(format!(
                 "member {member} is silent or runs an earlier release, which would end at this request"
             ));
         }
-        let time = shared.time(self.service.clock.shows(now), now).ok_or("too few clocks are known")?;
+        let time = shared.time(self.clock.shows(now), now).ok_or("too few clocks are known")?;
         tracing::warn!(
             from = shared.applied.lock().time.0,
             to = time.0,
             "an operator resets the time of the set, in microseconds"
         );
-        self.submit_own(Kind::ResetTime, Some(time)).map_err(|why| why.to_string())
+        self.submit_own(cx, Kind::ResetTime, Some(time)).map_err(|why| why.to_string())
     }
 }

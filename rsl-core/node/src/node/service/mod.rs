@@ -25,8 +25,11 @@ use self::comparison::Comparison;
 use self::leading::Leading;
 use self::repairs::Repairing;
 use self::time::Skew;
-use super::summaries::{MAX_CHECKSUMS, REPEAT};
-use super::{Action, Environment, ReplicaNode};
+use super::checks::{MAX_CHECKSUMS, REPEAT_INTERVAL};
+use super::context::Context;
+use super::duties::{NO_SERVICE, Turn};
+use super::peers::Peers;
+use super::{Action, Environment};
 use crate::engine::{ConnectionId, Consensus, Destination, Direction, Origin, StopReason};
 use crate::format::{MAX_SKIPS, Subject};
 use crate::replicated::Time;
@@ -39,7 +42,7 @@ use crate::wire::{Named, ServiceReport};
 /// A report counts for this long.
 const STALE: Duration = Duration::from_secs(30);
 /// A member asks for a report when the last one is older than this.
-const OVERDUE: Duration = REPEAT.saturating_add(Duration::from_secs(3));
+const OVERDUE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
 /// A wall clock that has moved by more than this beside the monotonic one is news.
 const STEP: Duration = Duration::from_millis(100);
 /// About so many checksums of the answers are sent, so that a report fits into one Ethernet frame.
@@ -107,7 +110,7 @@ pub(super) struct Service {
     present: BTreeSet<MemberId>,
     connected: BTreeSet<MemberId>,
     /// A report has come, another process answers, or the members have changed.
-    pub(super) has_news: bool,
+    has_news: bool,
     /// The wall clock at the last look.
     clock: Offset,
     comparison: Comparison,
@@ -145,121 +148,138 @@ impl Service {
     fn report_of(&self, member: MemberId) -> Option<&ServiceReport> {
         self.heard.get(&member).filter(|_| self.present.contains(&member)).map(|heard| &heard.report)
     }
-}
 
-impl<C: Consensus> ReplicaNode<C> {
+    /// Has the next turn look at the reports again.
+    pub(super) const fn note_news(&mut self) {
+        self.has_news = true;
+    }
+
     /// Takes a report. One that does not come from the address of its member is only answered: an answer on the caller's own
     /// connection shows who gives it, also behind source NAT.
     pub(super) fn take_report(
         &mut self,
+        cx: &Context<impl Consensus>,
         now: Instant,
         (from, member, is_peer): (Origin, MemberId, bool),
         report: ServiceReport,
     ) {
-        let service = &mut self.service;
         let is_bounded = report.answers.len() <= MAX_CHECKSUMS
             && report.trail.len() <= PARTS + 2
             && report.digests.len() <= DIGESTS
             && report.skips.len() <= MAX_SKIPS
             && report.failed_proof.as_ref().is_none_or(|why| why.len() <= 4 * REASON);
-        if !self.state.service.is_on() || !self.summaries.members.contains(member) || !is_bounded {
+        if !cx.state.service.is_on() || !cx.members.contains(member) || !is_bounded {
             return;
         }
-        service.has_news = true;
+        self.has_news = true;
         if report.wants_answer && from.direction == Direction::Inbound {
-            service.askers.retain(|(asker, _)| *asker != member);
-            service.askers.push((member, from.connection));
+            self.askers.retain(|(asker, _)| *asker != member);
+            self.askers.push((member, from.connection));
         }
-        let known = service
+        let known = self
             .heard
             .get(&member)
             .map(|heard| &heard.report)
             .filter(|known| known.incarnation == report.incarnation);
         if is_peer && known.is_none_or(|known| known.sent_at <= report.sent_at) {
             if known.is_none() {
-                service.leading.note_new_process(now);
+                self.leading.note_new_process(now);
             }
-            service.heard.insert(member, Heard { at: now, report });
+            self.heard.insert(member, Heard { at: now, report });
         }
     }
 
-    /// Acts on the reports, and sends its own. `is_due` is true about once a second. Returns the reason if the replica has to restart.
-    pub(super) fn watch_service(
+    /// Acts on the reports, and sends its own. Returns the reason if the replica has to restart.
+    pub(super) fn watch(
         &mut self,
-        now: Instant,
-        is_due: bool,
-        environment: &impl Environment,
+        cx: &mut Context<impl Consensus>,
+        peers: Peers<'_>,
+        turn: Turn<'_>,
         actions: &mut Vec<Action>,
     ) -> Option<StopReason> {
-        if !self.state.service.is_on() || self.identity.is_none() {
+        let Turn { now, is_periodic, environment } = turn;
+        if !cx.state.service.is_on() {
             return None;
         }
         let mut restart = None;
-        let shared = &self.state.service.has_news;
-        self.service.has_news |= shared.load(Ordering::Relaxed) && shared.swap(false, Ordering::Relaxed);
-        if mem::take(&mut self.service.has_news) || is_due {
-            self.find_present(now, environment);
-            self.watch_clocks(now);
-            self.watch_releases();
-            self.watch_versions();
-            self.watch_confirmation(now);
-            self.note_failed_proofs();
-            restart = self.watch_repairs(now, is_due);
-            self.send_reports(now, is_due, actions);
+        let shared = &cx.state.service.has_news;
+        self.has_news |= shared.load(Ordering::Relaxed) && shared.swap(false, Ordering::Relaxed);
+        if mem::take(&mut self.has_news) || is_periodic {
+            self.find_present(cx, peers, now, environment);
+            self.watch_clocks(cx, peers, now);
+            self.watch_releases(cx, peers);
+            self.watch_versions(cx, peers);
+            self.watch_confirmation(cx, peers, now);
+            self.note_failed_proofs(cx);
+            restart = self.watch_repairs(cx, now, is_periodic);
+            self.send_reports(cx, peers, now, is_periodic, actions);
         }
-        self.submit_own_requests(now);
+        self.submit_own_requests(cx, now);
         restart
     }
 
-    fn find_present(&mut self, now: Instant, environment: &impl Environment) {
-        let (service, members, links) = (&mut self.service, &self.summaries.members, &self.links);
-        service.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
-        service.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < STALE);
-        service.sent.retain(|member, _| members.contains(*member));
-        service.connected =
+    fn find_present(
+        &mut self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+        environment: &dyn Environment,
+    ) {
+        let (members, links) = (&cx.members, peers.links);
+        self.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
+        self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < STALE);
+        self.sent.retain(|member, _| members.contains(*member));
+        self.connected =
             environment.links().iter().filter(|link| link.connected).map(|link| link.member).collect();
         let is_current = |member: &MemberId| {
-            service
-                .heard
+            self.heard
                 .get(member)
                 .is_some_and(|heard| Some(heard.report.incarnation) == links.summarized_process(*member))
         };
-        service.present = service.connected.iter().copied().filter(is_current).collect();
+        self.present = self.connected.iter().copied().filter(is_current).collect();
     }
 
-    /// Answers those that have asked, and sends a report to each process that has had none. `is_due`: also to all others, if there is
+    /// Answers those that have asked, and sends a report to each process that has had none. `is_periodic`: also to all others, if there is
     /// news for them.
-    fn send_reports(&mut self, now: Instant, is_due: bool, actions: &mut Vec<Action>) {
-        let Some(header) = self.identity.as_ref().map(|identity| identity.header(&self.core)) else { return };
-        for (member, connection) in mem::take(&mut self.service.askers) {
-            let answer = Named::ServiceAnswer(header, self.report(now, Some(member)));
+    fn send_reports(
+        &mut self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+        is_periodic: bool,
+        actions: &mut Vec<Action>,
+    ) {
+        let header = peers.identity.header(&cx.core);
+        for (member, connection) in mem::take(&mut self.askers) {
+            let answer = Named::ServiceAnswer(header, self.report(cx, peers, now, Some(member)));
             actions.push(Action::Send(Destination::Connection(connection), answer.into()));
         }
-        let (applied, clock) = (self.state.service.applied.lock(), self.service.clock);
+        let (applied, clock) = (cx.state.service.applied.lock(), self.clock);
         let (decree, digests) =
             (applied.answers.last(), (applied.digests.back().map(|(at, _)| *at), applied.to_cover));
         drop(applied);
         let is_urgent =
-            self.service.comparison.has_differences() || self.state.service.repairs.lock().pending.is_some();
-        let has_majority = self.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
-        let has_failed_proof = self.state.service.failed_proof.lock().is_some();
-        for member in self.service.connected.clone() {
-            let Some(incarnation) = self.links.summarized_process(member) else { continue };
+            self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
+        let has_majority = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
+        let has_failed_proof = cx.state.service.failed_proof.lock().is_some();
+        for member in self.connected.clone() {
+            let Some(incarnation) = peers.links.summarized_process(member) else { continue };
             let is_recent =
                 |heard: &Heard| now.since(heard.at) < OVERDUE && heard.report.incarnation == incarnation;
-            let wants_answer = !self.service.heard.get(&member).is_some_and(is_recent)
-                || self.state.service.clock.lock().is_none();
+            let wants_answer =
+                !self.heard.get(&member).is_some_and(is_recent) || cx.state.service.clock.lock().is_none();
             let has_had_it = |sent: &Sent| {
                 let has_changed = sent.decree != decree
                     || sent.clock.distance(clock) > STEP
                     || (sent.has_majority, sent.has_failed_proof) != (has_majority, has_failed_proof);
-                let has_news = is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT;
-                (sent.incarnation, sent.digests) == (incarnation, digests) && !(is_due && has_news)
+                let has_news =
+                    is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT_INTERVAL;
+                (sent.incarnation, sent.digests) == (incarnation, digests) && !(is_periodic && has_news)
             };
-            if !self.service.sent.get(&member).is_some_and(has_had_it) {
-                let mut report = self.report(now, Some(member));
+            if !self.sent.get(&member).is_some_and(has_had_it) {
+                let mut report = self.report(cx, peers, now, Some(member));
                 report.wants_answer = wants_answer;
-                self.service.sent.insert(
+                self.sent.insert(
                     member,
                     Sent { incarnation, at: now, decree, clock, has_majority, has_failed_proof, digests },
                 );
@@ -272,33 +292,38 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// The report of this replica, for another member or for a tool.
-    fn report(&self, now: Instant, receiver: Option<MemberId>) -> ServiceReport {
-        let (shared, mut report) = (&self.state.service, ServiceReport::default());
-        let identity = self.identity.as_ref();
-        report.incarnation = identity.map_or(0, |identity| identity.machine.announcement().incarnation);
+    fn report(
+        &self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+        receiver: Option<MemberId>,
+    ) -> ServiceReport {
+        let (shared, mut report) = (&cx.state.service, ServiceReport::default());
+        report.incarnation = peers.identity.machine.announcement().incarnation;
         (report.sent_at, report.version) = (now, shared.traits.get().map_or(0, |traits| traits.version));
-        let own = self.service.clock.shows(now);
+        let own = self.clock.shows(now);
         report.clock = own.0;
         report.majority_clock = shared
             .clock
             .lock()
             .filter(|clock| !clock.is_hearsay)
             .map_or(0, |clock| clock.reached(own, now).0);
-        report.waits_to_skip = self.awaited_skip().map(|(position, _)| position);
+        report.waits_to_skip = self.awaited_skip(cx).map(|(position, _)| position);
         let (applied, stopped_for) =
-            (shared.applied.lock(), identity.and_then(|identity| Some(identity.differs()?.0)));
-        let is_sound = !self.state.progress.lacks_state() && !self.state.differs();
+            (shared.applied.lock(), peers.identity.differs().map(|(subject, _)| subject));
+        let is_sound = !cx.state.progress.lacks_state() && !cx.state.differs();
         report.reproduced =
             shared.reproduced(&applied).map(|decree| if is_sound { decree } else { Decree::ZERO });
-        report.wants_digest_after = self.wanted_digest(&applied).filter(|_| is_sound);
+        report.wants_digest_after = self.wanted_digest(cx, &applied).filter(|_| is_sound);
         let shortened = |why: &String| why.chars().take(REASON).collect::<String>().into();
         report.failed_proof = shared.failed_proof.lock().as_ref().map(shortened);
-        if self.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
+        if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
         }
         if !applied.lacks_answers {
             report.answers = applied.answers.sample_of(SAMPLE);
-            let span = receiver.and_then(|member| self.service.comparison.span_of(member));
+            let span = receiver.and_then(|member| self.comparison.span_of(member));
             report.trail = span.map(|span| applied.trail.sample(span)).unwrap_or_default();
         }
         if stopped_for.is_none() && applied.agreement.refuted.is_none() {
@@ -308,43 +333,56 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Carries out an operator's order, or begins to.
-    ///
-    /// # Errors
-    /// The reason why nothing is done.
-    pub fn obey(&mut self, now: Instant, order: Order) -> Result<(), String> {
-        if !self.state.service.is_on() {
-            return Err("its service does not run on `Replicated`".to_owned());
+    pub(crate) fn take_order(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+        order: Order,
+    ) -> Result<(), String> {
+        if !cx.state.service.is_on() {
+            return Err(NO_SERVICE.to_owned());
         }
         match order {
-            Order::Check => self.demand_check(),
-            Order::ResetTime => self.reset_time(now),
-            Order::TakeState(source) => self.take_state(source),
+            Order::Check => self.demand_check(cx, peers),
+            Order::ResetTime => self.reset_time(cx, now),
+            Order::TakeState(source) => self.take_state(cx, peers, source),
         }?;
         // A turn follows at once.
-        (self.service.has_news, self.wants_links) = (true, true);
+        (self.has_news, cx.wants_links) = (true, true);
         Ok(())
     }
 
     /// What `rsl check` asks for.
-    pub fn findings(&self, now: Instant) -> Findings {
-        let (shared, mut findings) = (&self.state.service, Findings::default());
-        findings.requests = self.state.history.lock().sample();
-        findings.service = shared.is_on().then(|| self.report(now, None));
+    pub(crate) fn add_findings(
+        &self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+        findings: &mut Findings,
+    ) {
+        let shared = &cx.state.service;
+        findings.service = shared.is_on().then(|| self.report(cx, peers, now, None));
         findings.has_digest = shared.traits.get().is_some_and(|traits| traits.has_digest);
-        findings.differences = self.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();
-        findings.knows_position = self.summaries.findings.iter().any(|finding| finding.first.is_some());
-        findings.has_stopped = self.state.differs();
+        findings.differences =
+            peers.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();
+        findings.knows_position = peers.summaries.findings.iter().any(|finding| finding.first.is_some());
+        findings.has_stopped = cx.state.differs();
         findings.is_under_repair = shared.repairs.lock().pending.is_some();
-        findings
     }
 
     /// `None` unless the application is a `Replicated`.
-    pub fn service_status(&self, now: Instant) -> Option<ServiceStatus> {
-        let differ = |subject| self.summaries.findings.iter().any(|finding| finding.subject == subject);
-        let (skew, time_ahead) = self.skew(now).unzip();
+    pub(crate) fn status(
+        &self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+    ) -> Option<ServiceStatus> {
+        let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
+        let (skew, time_ahead) = self.skew(cx, now).unzip();
         Some(ServiceStatus {
-            own_version: self.state.service.traits.get()?.version,
-            set_version: self.state.service.applied.lock().rules.version,
+            own_version: cx.state.service.traits.get()?.version,
+            set_version: cx.state.service.applied.lock().rules.version,
             answers_differ: differ(Subject::Answers),
             states_differ: differ(Subject::State),
             skew,

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use self::step::{Facts, Step, is_same, next_step};
 pub use self::wish::{CookieMaker, Wish, WishState, is_met, named_by};
-use super::{Action, ReplicaNode};
+use super::Action;
+use super::context::Context;
+use super::peers::Peers;
 use crate::engine::{Command, Consensus, Destination, Event, Role, Status};
 use crate::shared::Cookie;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, RareBranch};
@@ -44,7 +46,7 @@ pub(super) struct Wishes {
     open: Vec<Open>,
     /// The last note of each member, this one included.
     notes: BTreeMap<MemberId, (Instant, MemberNote)>,
-    pub(super) look_at: Option<Instant>,
+    look_at: Option<Instant>,
     /// The member whose offer this primary has looked at last.
     asker: Option<MemberId>,
     /// The configuration and the ballot in which this primary has last proposed a change, and whether an operator has wanted that.
@@ -56,7 +58,7 @@ pub(super) struct Wishes {
     /// The members that have answered without any configuration. They can begin only with a checkpoint.
     blank: BTreeSet<MemberId>,
     /// The primary wants the secondaries to save a first checkpoint, and asks for it again at this time.
-    pub(super) needs_checkpoint: bool,
+    needs_checkpoint: bool,
     copies_at: Instant,
 }
 
@@ -67,6 +69,12 @@ fn members_of(status: &Status) -> (MemberSet, Option<MemberSet>) {
         members.without_wish().unwrap_or_else(|| MemberSet::clone(members)),
         members.wish(status.state_configuration),
     )
+}
+
+/// The present members, and the recorded wish.
+pub(super) fn without_obstacle(status: &Status) -> Wanted {
+    let (members, wanted) = members_of(status);
+    Wanted { configuration: status.state_configuration, members, wanted, obstacle: None }
 }
 
 impl Wishes {
@@ -94,84 +102,97 @@ impl Wishes {
         let (at, note) = self.notes.get(&member)?;
         (now.since(*at) < FRESH && note.configuration == number).then_some(note)
     }
-}
 
-impl<C: Consensus> ReplicaNode<C> {
+    /// When the next look is due.
+    pub(super) const fn deadline(&self) -> Option<Instant> {
+        self.look_at
+    }
+
+    /// Whether this primary wants the secondaries to save a first checkpoint.
+    pub(super) const fn needs_checkpoint(&self) -> bool {
+        self.needs_checkpoint
+    }
+
     /// Takes an operator's wish.
-    pub fn wish(&mut self, now: Instant, wish: Wish) {
+    pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
         let is_checked = wish.is_repeated;
-        self.wishes.open.push(Open {
+        self.open.push(Open {
             wish,
             is_checked,
             is_recorded: false,
             seen: BTreeSet::new(),
             blocked_since: None,
         });
-        self.wishes.look_at = Some(now);
+        self.look_at = Some(now);
     }
 
     /// Whether a caller waits here.
-    pub const fn has_open_wishes(&self) -> bool {
-        !self.wishes.open.is_empty()
+    pub(crate) const fn are_open(&self) -> bool {
+        !self.open.is_empty()
     }
 
     /// The present members, and the recorded wish with what it waits for.
-    pub fn wanted(&self, now: Instant) -> Wanted {
-        let status = self.core.status();
-        let (members, wanted) = members_of(&status);
-        let obstacle = wanted.is_some().then(|| self.obstacle(now, &status));
-        Wanted { configuration: status.state_configuration, members, wanted, obstacle }
+    pub(crate) fn wanted(&self, cx: &Context<impl Consensus>, peers: Peers<'_>, now: Instant) -> Wanted {
+        let status = cx.core.status();
+        let wanted = without_obstacle(&status);
+        Wanted { obstacle: wanted.wanted.is_some().then(|| self.obstacle(peers, now, &status)), ..wanted }
     }
 
     /// Sees each change that goes to the engine, whoever has asked for it.
-    pub(super) fn note_change(&mut self, command: &Command) {
+    pub(super) fn note_change(&mut self, cx: &Context<impl Consensus>, command: &Command) {
         if let Command::ChangeConfiguration { token, .. } = command {
-            let term = (self.core.reached().1, self.core.promised());
-            self.wishes.proposed = Some((term, Cookie(token.0) == Cookie::OPERATOR));
+            let term = (cx.core.reached().1, cx.core.promised());
+            self.proposed = Some((term, Cookie(token.0) == Cookie::OPERATOR));
         }
     }
 
-    pub(super) fn watch_wishes(&mut self, now: Instant, is_due: bool, actions: &mut Vec<Action>) {
-        if !(is_due || self.wishes.look_at.is_some_and(|at| at <= now)) {
-            return;
-        }
-        self.wishes.look_at = None;
-        let Some(header) = self.identity.as_ref().map(|identity| identity.header(&self.core)) else { return };
-        let (status, own) = (self.core.status(), self.settings.engine.member);
+    /// Tells the other members how far this one is, and takes the next step as primary. `is_ready`: the set can count on this replica.
+    pub(super) fn watch(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        peers: Peers<'_>,
+        now: Instant,
+        is_ready: bool,
+        actions: &mut Vec<Action>,
+    ) {
+        self.look_at = None;
+        let header = peers.identity.header(&cx.core);
+        let (status, own) = (cx.core.status(), cx.settings.engine.member);
         // A new configuration has to elect a primary. The last one does not wait for the election delay.
-        if let Some((_, true)) =
-            self.wishes.proposed.take_if(|((number, _), _)| *number < status.configuration)
-        {
-            self.events.push(Event::Command(Command::AttemptPromotion));
+        if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
+            cx.events.push(Event::Command(Command::AttemptPromotion));
         }
         let (present, recorded) = members_of(&status);
         let mut note = MemberNote::default();
         note.configuration = status.state_configuration;
-        note.is_ready = status.configuration == status.state_configuration && self.unready(now).is_none();
-        let last = self.wishes.note(now, own, note.configuration);
+        note.is_ready = status.configuration == status.state_configuration && is_ready;
+        let last = self.note(now, own, note.configuration);
         (note.obstacle, note.obstacle_of) =
             last.map(|last| (last.obstacle.clone(), last.obstacle_of)).unwrap_or_default();
-        self.wishes.notes.insert(own, (now, note.clone()));
-        note.offer = self.follow_wishes(now, &status, &present, recorded.as_ref());
-        note.is_asking = !self.wishes.open.is_empty();
-        self.wishes.notes.insert(own, (now, note.clone()));
-        note.obstacle = self.lead_to_wish(now, &status, &present, recorded.as_ref());
-        note.obstacle_of = self.wishes.asker.take();
-        self.wishes.notes.insert(own, (now, note.clone()));
-        self.get_checkpoint(now, &status, note.obstacle == Some(Obstacle::Checkpoint));
+        self.notes.insert(own, (now, note.clone()));
+        note.offer = self.follow_wishes(cx, peers, now, &status, &present, recorded.as_ref());
+        note.is_asking = !self.open.is_empty();
+        self.notes.insert(own, (now, note.clone()));
+        note.obstacle = self.lead_to_wish(cx, peers, now, &status, &present, recorded.as_ref());
+        note.obstacle_of = self.asker.take();
+        self.notes.insert(own, (now, note.clone()));
+        self.get_checkpoint(cx, now, &status, note.obstacle == Some(Obstacle::Checkpoint));
 
         let is_member = status.role != Role::Inactive;
-        let is_asked = self.wishes.notes.values().any(|(at, note)| note.is_asking && now.since(*at) < FRESH);
+        let is_asked = self.notes.values().any(|(at, note)| note.is_asking && now.since(*at) < FRESH);
         let is_behind = status.configuration > status.state_configuration;
-        note.is_asking |= self.wishes.due_since.is_some();
+        note.is_asking |= self.due_since.is_some();
         if note.is_asking || (is_member && (is_asked || is_behind || recorded.is_some())) {
             // A wish can wait for days, and then only a caller needs quick news.
             let is_quick = is_asked
-                || !matches!(self.obstacle(now, &status), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
-            self.wishes.look_at = is_quick.then(|| now + LOOK);
-            let peers = self.summaries.members.nodes.iter().map(|node| node.id);
-            for peer in peers
-                .filter(|peer| *peer != own && self.has_feature(*peer, Announcement::WISHES) == Some(true))
+                || !matches!(
+                    self.obstacle(peers, now, &status),
+                    Obstacle::NoMajority(_) | Obstacle::NoPrimary
+                );
+            self.look_at = is_quick.then(|| now + LOOK);
+            let others = cx.members.nodes.iter().map(|node| node.id);
+            for peer in others
+                .filter(|peer| *peer != own && peers.has_feature(*peer, Announcement::WISHES) == Some(true))
             {
                 actions.push(Action::Send(
                     Destination::Peer(peer),
@@ -181,17 +202,12 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Whether a member has this feature, as far as it was ever heard.
-    pub(in crate::node) fn has_feature(&self, member: MemberId, feature: u64) -> Option<bool> {
-        Some(self.identity.as_ref()?.features_of(member)? & feature != 0)
-    }
-
     /// What the primary has said last.
-    fn obstacle(&self, now: Instant, status: &Status) -> Obstacle {
+    fn obstacle(&self, peers: Peers<'_>, now: Instant, status: &Status) -> Obstacle {
         let Some(primary) = status.current_primary else { return Obstacle::NoPrimary };
-        match self.wishes.note(now, primary, status.state_configuration) {
+        match self.note(now, primary, status.state_configuration) {
             Some(note) => note.obstacle.clone().unwrap_or(Obstacle::Changing),
-            None if self.has_feature(primary, Announcement::WISHES) == Some(false) => {
+            None if peers.has_feature(primary, Announcement::WISHES) == Some(false) => {
                 Obstacle::EarlierPrimary(primary)
             }
             None => Obstacle::NoPrimary,
@@ -199,41 +215,50 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Whether a member may vote and has applied nearly everything. One of an earlier release says only the former.
-    fn is_ready(&self, now: Instant, status: &Status, member: MemberId) -> bool {
-        if self.has_feature(member, Announcement::WISHES) == Some(false) {
-            self.links.summarized_process(member).is_none() || self.summaries.sound.contains(&member)
+    fn is_ready(&self, peers: Peers<'_>, now: Instant, status: &Status, member: MemberId) -> bool {
+        if peers.has_feature(member, Announcement::WISHES) == Some(false) {
+            peers.links.summarized_process(member).is_none() || peers.summaries.sound.contains(&member)
         } else {
-            self.wishes.note(now, member, status.state_configuration).is_some_and(|note| note.is_ready)
+            self.note(now, member, status.state_configuration).is_some_and(|note| note.is_ready)
         }
     }
 
     /// Tells the callers how far their wishes are. Returns the list for the oldest one that the configuration lacks.
     fn follow_wishes(
         &mut self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
         now: Instant,
         status: &Status,
         present: &MemberSet,
         recorded: Option<&MemberSet>,
     ) -> Option<WishOffer> {
-        let (mut offer, mut all) = (None, std::mem::take(&mut self.wishes.open));
+        let (mut offer, mut all) = (None, std::mem::take(&mut self.open));
         all.retain_mut(|open| {
-            let state =
-                self.follow_wish(now, status, (present, recorded.unwrap_or(present)), open, &mut offer);
+            let state = self.follow_wish(
+                cx,
+                peers,
+                now,
+                (status, present, recorded.unwrap_or(present)),
+                open,
+                &mut offer,
+            );
             (open.wish.watch)(&state) && matches!(state, WishState::Offered(_) | WishState::Recorded(_))
         });
-        self.wishes.open = all;
+        self.open = all;
         offer
     }
 
     fn follow_wish(
         &self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
         now: Instant,
-        status: &Status,
-        (present, wanted): (&MemberSet, &MemberSet),
+        (status, present, wanted): (&Status, &MemberSet, &MemberSet),
         open: &mut Open,
         offer: &mut Option<WishOffer>,
     ) -> WishState {
-        let (edit, own) = (&open.wish.edit, self.settings.engine.member);
+        let (edit, own) = (&open.wish.edit, cx.settings.engine.member);
         if !open.is_checked {
             if status.configuration > status.state_configuration {
                 return WishState::Offered(Obstacle::Changing);
@@ -242,20 +267,20 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             open.is_checked = true;
         }
-        let (named, obstacle) = (named_by(edit), self.obstacle(now, status));
+        let (named, obstacle) = (named_by(edit), self.obstacle(peers, now, status));
         if is_met(wanted, edit) && is_met(present, edit) {
             open.is_recorded = true;
             // A list may keep a member that is down.
             let is_awaited = |member: &MemberId| !matches!(edit, Edit::Set(_)) || *member == own;
             let behind: Vec<MemberId> = named
                 .into_iter()
-                .filter(|member| is_awaited(member) && !self.is_ready(now, status, *member))
+                .filter(|member| is_awaited(member) && !self.is_ready(peers, now, status, *member))
                 .collect();
             return if status.role == Role::Inactive {
                 WishState::Done
             } else if !behind.is_empty() {
                 WishState::Recorded(Obstacle::CatchUp(behind))
-            } else if self.core.unready(now).is_some() {
+            } else if cx.core.unready(now).is_some() {
                 WishState::Recorded(Obstacle::NoPrimary)
             } else {
                 WishState::Done
@@ -287,8 +312,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         let is_patient = matches!(edit, Edit::Set(_));
         let is_ours = |primary| {
-            self.wishes
-                .note(now, primary, status.state_configuration)
+            self.note(now, primary, status.state_configuration)
                 .is_some_and(|note| note.obstacle_of == Some(own))
         };
         let is_blocked = match obstacle {
@@ -311,48 +335,49 @@ impl<C: Consensus> ReplicaNode<C> {
     /// A primary takes the next step. Returns what the wish waits for.
     fn lead_to_wish(
         &mut self,
+        cx: &mut Context<impl Consensus>,
+        peers: Peers<'_>,
         now: Instant,
         status: &Status,
         present: &MemberSet,
         recorded: Option<&MemberSet>,
     ) -> Option<Obstacle> {
-        let (own, number) = (self.settings.engine.member, status.state_configuration);
-        let (term, due_since) = ((status.configuration, status.promised), self.wishes.due_since.take());
-        if status.role != Role::Primary || !self.state.admission.is_open() {
+        let (own, number) = (cx.settings.engine.member, status.state_configuration);
+        let (term, due_since) = ((status.configuration, status.promised), self.due_since.take());
+        if status.role != Role::Primary || !cx.state.admission.is_open() {
             return None;
         }
-        let offer_of =
-            |member: &MemberId| Some((*member, self.wishes.note(now, *member, number)?.offer.clone()?));
+        let offer_of = |member: &MemberId| Some((*member, self.note(now, *member, number)?.offer.clone()?));
         let is_valid = |(_, offer): &(MemberId, WishOffer)| offer.members.verify(status.version).is_ok();
-        let (asker, offer) = self.wishes.notes.keys().filter_map(offer_of).find(is_valid).unzip();
-        self.wishes.asker = asker;
+        let (asker, offer) = self.notes.keys().filter_map(offer_of).find(is_valid).unzip();
+        self.asker = asker;
         let wanted = offer.as_ref().map(|offer| &offer.members).or(recorded)?;
-        if number != status.configuration || self.wishes.proposed.is_some_and(|(last, _)| last == term) {
+        if number != status.configuration || self.proposed.is_some_and(|(last, _)| last == term) {
             return Some(Obstacle::Changing);
         }
         let has = |member, feature| {
             let mut newcomers = offer.iter().flat_map(|offer| &offer.newcomers);
             let stated = newcomers.find(|(id, _)| *id == member).map(|(_, features)| features & feature != 0);
-            self.has_feature(member, feature).filter(|_| present.contains(member)).or(stated)
+            peers.has_feature(member, feature).filter(|_| present.contains(member)).or(stated)
         };
         let has_acknowledged = |member| {
-            status.votes.iter().any(|(id, vote)| *id == member && now.since(vote.at) < self.absences.lately())
+            status.votes.iter().any(|(id, vote)| *id == member && now.since(vote.at) < cx.absences.lately())
         };
         let is_forced = offer.as_ref().is_some_and(|offer| offer.is_forced);
         let votes = |member| present.get(member).is_some_and(|node| node.is_voting());
-        let handed_over = self.wishes.handed_over.filter(|(last, _)| *last == term).map(|(_, at)| at);
+        let handed_over = self.handed_over.filter(|(last, _)| *last == term).map(|(_, at)| at);
         let facts = Facts {
             primary: own,
-            has_checkpoint: self.files.current_checkpoint().is_some(),
+            has_checkpoint: cx.files.current_checkpoint().is_some(),
             may_hand_over: handed_over.is_none_or(|at| now.since(at) < FRESH),
             follows: &|member| member == own || has_acknowledged(member) || (is_forced && votes(member)),
-            is_ready: &|member| self.is_ready(now, status, member),
+            is_ready: &|member| self.is_ready(peers, now, status, member),
             is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
             takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
         };
         let (step, since) = (next_step(present, wanted, &facts), due_since.unwrap_or(now));
         let lives = |member| {
-            let is_noted = self.wishes.notes.get(&member).is_some_and(|(at, _)| *at > since);
+            let is_noted = self.notes.get(&member).is_some_and(|(at, _)| *at > since);
             member == own
                 || is_forced
                 || is_noted
@@ -360,7 +385,7 @@ impl<C: Consensus> ReplicaNode<C> {
         };
         let proved = Facts { follows: &|member| (facts.follows)(member) && lives(member), ..facts };
         if !matches!(step, Step::Wait(_)) && next_step(present, wanted, &proved) != step {
-            self.wishes.due_since = Some(since);
+            self.due_since = Some(since);
             return Some(Obstacle::Changing);
         }
         let (nodes, obstacle) = match step {
@@ -368,9 +393,9 @@ impl<C: Consensus> ReplicaNode<C> {
             Step::HandOver(successor) => {
                 if handed_over.is_none() {
                     RareBranch::LeftForWish.reached();
-                    self.wishes.handed_over = Some((term, now));
-                    self.events.push(Event::HandOver(successor));
-                    self.wants_links = true;
+                    self.handed_over = Some((term, now));
+                    cx.events.push(Event::HandOver(successor));
+                    cx.wants_links = true;
                 }
                 return Some(Obstacle::Changing);
             }
@@ -393,7 +418,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if with_wish.is_some() || obstacle == Obstacle::Changing || recorded.is_some() {
             RareBranch::ChangedForWish.reached();
             // It fails if the replica has just lost the leadership, and then the next primary continues.
-            let _ = self.state.admission.change(
+            let _ = cx.state.admission.change(
                 Arc::new(with_wish.unwrap_or(next)),
                 status.version,
                 Cookie::OPERATOR,
@@ -404,21 +429,26 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// A member without any checkpoint gets one when a new member needs that. A primary copies it, because its state may hold
     /// changes that are not replicated yet.
-    fn get_checkpoint(&mut self, now: Instant, status: &Status, is_awaited: bool) {
-        let is_needed = (is_awaited || !self.wishes.blank.is_empty())
-            && self.files.current_checkpoint().is_none()
+    fn get_checkpoint(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        now: Instant,
+        status: &Status,
+        is_awaited: bool,
+    ) {
+        let is_needed = (is_awaited || !self.blank.is_empty())
+            && cx.files.current_checkpoint().is_none()
             && status.passed > Decree::ZERO;
         let copies = is_needed && (status.role == Role::Primary || status.is_primary);
-        self.summaries.has_answer |= copies && !self.wishes.needs_checkpoint;
-        self.wishes.needs_checkpoint = copies;
-        if is_needed && now >= self.wishes.copies_at && !status.saving {
-            self.wishes.copies_at = now + LASTING / 4;
-            self.events.push(if copies {
+        self.needs_checkpoint = copies;
+        if is_needed && now >= self.copies_at && !status.saving {
+            self.copies_at = now + LASTING / 4;
+            cx.events.push(if copies {
                 Event::CopyCheckpoint(Decree(1))
             } else {
                 Event::SaveCheckpoint(Decree(1))
             });
-            self.wants_links = true;
+            cx.wants_links = true;
         }
     }
 }

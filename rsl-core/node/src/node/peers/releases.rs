@@ -6,8 +6,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::ReplicaNode;
 use crate::engine::{Consensus, Role};
+use crate::node::checks::IdentityState;
+use crate::node::context::Context;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
 
@@ -63,34 +64,36 @@ impl fmt::Display for Obstacle {
 
 /// How far this run has seen the founding of its set.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Founding {
+pub(crate) enum Founding {
     #[default]
     NotSeen,
     Until(Instant),
     Over,
 }
 
-impl<C: Consensus> ReplicaNode<C> {
+impl Founding {
     /// Warns once if the set is founded without a member that it would strand.
-    pub(super) fn watch_founding(&mut self, now: Instant) {
-        match self.founding {
-            Founding::NotSeen if self.core.passed() > Decree::ZERO => self.founding = Founding::Over,
-            Founding::NotSeen if matches!(self.core.role(), Role::Primary | Role::Secondary) => {
-                self.founding = Founding::Until(now + FOUNDING);
+    pub(crate) fn watch(&mut self, cx: &Context<impl Consensus>, identity: &IdentityState, now: Instant) {
+        match *self {
+            Founding::NotSeen if cx.core.passed() > Decree::ZERO => *self = Founding::Over,
+            Founding::NotSeen if matches!(cx.core.role(), Role::Primary | Role::Secondary) => {
+                *self = Founding::Until(now + FOUNDING);
             }
             // A member that is added is no founder.
-            Founding::Until(end) if now >= end || self.core.status().configuration > 1 => {
-                self.founding = Founding::Over
+            Founding::Until(end) if now >= end || cx.core.status().configuration > 1 => {
+                *self = Founding::Over
             }
-            Founding::Until(_) if self.core.passed() > Decree::ZERO => {
-                let unheard = self.peer_features().filter(|(_, features)| features.is_none());
+            Founding::Until(_) if cx.core.passed() > Decree::ZERO => {
+                let unheard = identity.machine.features().filter(|(_, features)| features.is_none());
                 let members: Vec<String> = unheard.map(|(member, _)| member.to_string()).collect();
-                if let Some(obstacles) = (!members.is_empty()).then(|| self.obstacles_for(0)).flatten() {
+                if let Some(obstacles) =
+                    (!members.is_empty()).then(|| Founding::obstacles_for(cx, 0)).flatten()
+                {
                     tracing::warn!(
                         members = members.join(", "),
                         "the set is founded without these members, which must start with this release: a legacy member {obstacles}"
                     );
-                    self.founding = Founding::Over;
+                    *self = Founding::Over;
                 }
             }
             Founding::NotSeen | Founding::Until(_) | Founding::Over => {}
@@ -98,22 +101,19 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Reports each member whose own messages show that it is stranded.
-    pub(super) fn check_stranded(&mut self, now: Instant) {
-        let hindered =
-            |(member, features): (MemberId, Option<u64>)| Some((member, self.obstacles_for(features?)?));
-        for (member, obstacles) in self.peer_features().filter_map(hindered).collect::<Vec<_>>() {
-            self.reports.tell_stranded(now, member, &obstacles);
+    pub(crate) fn report_stranded(cx: &mut Context<impl Consensus>, identity: &IdentityState, now: Instant) {
+        let hindered = |(member, features): (MemberId, Option<u64>)| {
+            Some((member, Founding::obstacles_for(cx, features?)?))
+        };
+        for (member, obstacles) in identity.machine.features().filter_map(hindered).collect::<Vec<_>>() {
+            cx.reports.tell_stranded(now, member, &obstacles);
         }
     }
 
-    fn peer_features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
-        self.identity.iter().flat_map(|identity| identity.machine.features())
-    }
-
     /// What hinders a member with these features, as the end of a sentence about it.
-    fn obstacles_for(&self, features: u64) -> Option<String> {
-        let members = self.state.configuration.lock().members.clone();
-        let all = Obstacle::all_in(&members, self.core.is_pipelining(), self.state.stored.is_on());
+    fn obstacles_for(cx: &Context<impl Consensus>, features: u64) -> Option<String> {
+        let members = cx.state.configuration.lock().members.clone();
+        let all = Obstacle::all_in(&members, cx.core.is_pipelining(), cx.state.stored.is_on());
         let texts: Vec<String> =
             all.iter().filter(|obstacle| obstacle.hinders(features)).map(ToString::to_string).collect();
         (!texts.is_empty()).then(|| texts.join("; it "))

@@ -15,7 +15,7 @@ use crate::wire::{Reminder, Standing};
 const HIGHEST: u64 = 1 << 62;
 
 #[derive(Debug)]
-pub(super) struct Generations {
+pub(crate) struct Generations {
     /// That of this directory, and the most that another member remembers of this member.
     own: u64,
     remembered: Option<(u64, Decree)>,
@@ -33,7 +33,7 @@ pub(super) struct Generations {
 }
 
 impl Generations {
-    pub(super) fn new(record: &DirectoryRecord, core: &impl Consensus) -> Generations {
+    pub(crate) fn new(record: &DirectoryRecord, core: &impl Consensus) -> Generations {
         Generations {
             own: record.generation,
             remembered: None,
@@ -47,11 +47,11 @@ impl Generations {
         }
     }
 
-    pub(super) const fn own(&self) -> u64 {
+    pub(crate) const fn own(&self) -> u64 {
         self.own
     }
 
-    pub(super) const fn standing(&self) -> Standing {
+    pub(crate) const fn standing(&self) -> Standing {
         if self.is_in_doubt {
             Standing::InDoubt
         } else {
@@ -60,7 +60,7 @@ impl Generations {
     }
 
     /// Follows the engine into doubt and out of it. Returns whether the standing has changed.
-    pub(super) fn follow(&mut self, core: &impl Consensus) -> bool {
+    pub(crate) fn follow(&mut self, core: &impl Consensus) -> bool {
         if core.must_relearn() == self.is_in_doubt {
             return false;
         }
@@ -74,14 +74,14 @@ impl Generations {
     }
 
     /// Takes what another member remembers. Returns whether it shows a loss that the directory does not know of.
-    pub(super) fn is_outdated_by(&mut self, reminder: &Reminder) -> bool {
+    pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder) -> bool {
         let told = (reminder.generation, reminder.held);
         let is_news = self.remembered < Some(told);
         self.remembered = self.remembered.max(Some(told));
         is_news && (self.own, self.began_with) < told
     }
 
-    pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
+    pub(crate) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
         self.directories.retain(|member, _| peers.contains(member));
         self.peers = peers;
@@ -89,14 +89,14 @@ impl Generations {
 
     /// The generation and the decree that a directory of this member must have. A second directory needs the next generation,
     /// unless the first is that of a founder, which may only have lost its identity file.
-    pub(super) fn demand(&self, caller: &Caller) -> Option<(u64, Decree)> {
+    pub(crate) fn demand(&self, caller: &Caller) -> Option<(u64, Decree)> {
         let known = self.members.get(&caller.member)?;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
         Some((known.generation + u64::from(is_second && known.generation > 0), known.held))
     }
 
     /// Whether the process has started on less than its member has had.
-    pub(super) fn is_old(&self, caller: &Caller) -> bool {
+    pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(Standing::Sound { generation, began_with }) = caller.standing else { return false };
         self.members.get(&caller.member).is_some_and(|known| known.incarnation != caller.incarnation)
             && self.demand(caller) > Some((generation, began_with))
@@ -104,7 +104,7 @@ impl Generations {
 
     /// Remembers a process that has passed the check at the address of its member, and a committed decree that its log holds. A copy of
     /// its directory may run elsewhere, and must not outrank it.
-    pub(super) fn remember(&mut self, caller: &Caller, held: Decree) {
+    pub(crate) fn remember(&mut self, caller: &Caller, held: Decree) {
         let Some(Standing::Sound { generation, .. }) = caller.standing else { return };
         let Caller { member, incarnation, .. } = *caller;
         let known = self.members.get(&member).map(|known| (known.generation, known.held));
@@ -120,20 +120,20 @@ impl Generations {
     }
 
     /// The member runs legacy or an early release, which do not keep the generation up.
-    pub(super) fn forget(&mut self, member: MemberId) {
+    pub(crate) fn forget(&mut self, member: MemberId) {
         self.has_new_generation |= self.members.remove(&member).is_some();
     }
 
     /// Whether the identity file lacks a generation or, if that `counts`, progress.
-    pub(super) const fn is_unwritten(&self, counts_progress: bool) -> bool {
+    pub(crate) const fn is_unwritten(&self, counts_progress: bool) -> bool {
         self.has_new_generation || (self.has_progress && counts_progress)
     }
 
-    pub(super) const fn note_unwritten(&mut self) {
+    pub(crate) const fn note_unwritten(&mut self) {
         self.has_new_generation = true;
     }
 
-    pub(super) fn write_into(&mut self, record: &mut DirectoryRecord) {
+    pub(crate) fn write_into(&mut self, record: &mut DirectoryRecord) {
         let says_something = |known: &&MemberRecord| (known.generation, known.held) > (0, Decree::ZERO);
         record.generation = self.own;
         record.members = self.members.values().filter(says_something).copied().collect();

@@ -10,7 +10,7 @@ const STEP: Duration = Duration::from_millis(250);
 const MAX_MARKS: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Lag {
+pub(crate) struct Lag {
     /// Decrees that wait for execution, and when each was chosen.
     marks: VecDeque<(Decree, Instant)>,
     /// What the replica had learned when it began to follow. That may be of any age.
@@ -19,7 +19,7 @@ pub(super) struct Lag {
 
 impl Lag {
     /// Notes the progress after a turn. `follows`: the replica was primary or secondary before it.
-    pub(super) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
+    pub(crate) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
         if !follows {
             self.learned = passed;
         }
@@ -31,12 +31,12 @@ impl Lag {
     }
 
     /// Whether a decree has waited for longer than `limit`.
-    pub(super) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
+    pub(crate) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
         executed < self.learned || self.waited(now, executed) > limit
     }
 
     /// For how long the oldest decree after `executed` has been chosen.
-    pub(super) fn waited(&self, now: Instant, executed: Decree) -> Duration {
+    pub(crate) fn waited(&self, now: Instant, executed: Decree) -> Duration {
         let oldest = self.marks.iter().find(|(decree, _)| *decree > executed);
         oldest.map_or(Duration::ZERO, |(_, at)| now.since(*at))
     }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Action, Mark, ReplicaNode};
+use super::checks::IdentityState;
+use super::context::Context;
+use super::duties::Turn;
+use super::{Action, Mark};
 use crate::engine::{Consensus, Event, Role, StopReason};
 use crate::files::Sight;
 use crate::format::FileName;
@@ -15,7 +18,7 @@ const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Presence {
+pub(super) struct FileWatch {
     /// When the last look has begun, and the last one with news of the application.
     looked_at: Instant,
     noted_at: Option<Instant>,
@@ -28,7 +31,7 @@ pub(super) struct Presence {
     has_repaired: bool,
 }
 
-impl Presence {
+impl FileWatch {
     pub(super) const fn has_lost(&self) -> bool {
         !self.lost.is_empty() || self.is_gone
     }
@@ -57,96 +60,104 @@ impl Presence {
         };
         Some(format!("{what} (see docs/RECOVERY.md#deleted-files-or-a-replaced-volume)"))
     }
-}
 
-impl<C: Consensus> ReplicaNode<C> {
     /// Has the files looked at beside the loop, one look at a time.
-    pub(super) fn watch_files(&mut self, now: Instant, is_due: bool, actions: &mut Vec<Action>) {
-        let (presence, Some(identity)) = (&mut self.presence, &self.identity) else { return };
-        let since = now.since(presence.looked_at);
-        let has_news = presence.noted_at.is_none_or(|at| now.since(at) >= NOTE_INTERVAL)
-            && self.state.service.breadcrumb.has_news();
-        let awaits_word =
-            || !self.marks.is_vouched && (self.core.must_relearn() || identity.is_adrift(&self.core));
+    pub(super) fn watch(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        identity: &IdentityState,
+        turn: Turn<'_>,
+        actions: &mut Vec<Action>,
+    ) {
+        let Turn { now, is_periodic, .. } = turn;
+        let since = now.since(self.looked_at);
+        let has_news = self.noted_at.is_none_or(|at| now.since(at) >= NOTE_INTERVAL)
+            && cx.state.service.breadcrumb.has_news();
+        let awaits_word = || !cx.marks.is_vouched && (cx.core.must_relearn() || identity.is_adrift(&cx.core));
         let is_wanted =
-            (is_due && since >= INTERVAL) || has_news || (since >= VOUCH_INTERVAL && awaits_word());
-        if is_wanted && !presence.is_looking && !self.marks.are_unwritten() {
-            (presence.looked_at, presence.is_looking, self.marks.has_used_word) = (now, true, false);
-            presence.noted_at = has_news.then_some(now).or(presence.noted_at);
+            (is_periodic && since >= INTERVAL) || has_news || (since >= VOUCH_INTERVAL && awaits_word());
+        if is_wanted && !self.is_looking && !cx.marks.are_unwritten() {
+            (self.looked_at, self.is_looking, cx.marks.has_used_word) = (now, true, false);
+            self.noted_at = has_news.then_some(now).or(self.noted_at);
             actions.push(Action::Look);
         }
     }
 
     /// An operator has vouched for the directory. The word is removed again if that is sound.
-    pub(super) fn take_vouch(&mut self) {
-        if !std::mem::replace(&mut self.marks.is_vouched, true) && self.core.must_relearn() {
+    pub(super) fn take_vouch(cx: &mut Context<impl Consensus>) {
+        if !std::mem::replace(&mut cx.marks.is_vouched, true) && cx.core.must_relearn() {
             tracing::warn!(
                 "an operator has vouched for this directory: it votes although it may lack something"
             );
-            self.events.insert(0, Event::Vouched);
+            cx.events.insert(0, Event::Vouched);
         }
-        self.wants_links = true;
+        cx.wants_links = true;
     }
 
-    pub(super) fn take_sight(&mut self, now: Instant, sight: Option<Box<Sight>>, actions: &mut Vec<Action>) {
-        self.presence.is_looking = false;
+    /// Takes the result of a look. Returns whether the small files have to be written again.
+    pub(super) fn take_sight(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        now: Instant,
+        sight: Option<Box<Sight>>,
+        actions: &mut Vec<Action>,
+    ) -> bool {
+        self.is_looking = false;
         let Some(Sight { place, lost, checkpoint, lacks_identity, is_vouched }) = sight.map(|sight| *sight)
         else {
-            return;
+            return false;
         };
-        let path = self.files.directory().path().display();
+        let path = cx.files.directory().path().display();
         match place {
             Err(error) => {
                 let see = "docs/RECOVERY.md#deleted-files-or-a-replaced-volume";
                 tracing::error!(alert = true, %path, %error, see, "the member directory is gone: the replica stops");
-                return actions.push(Action::Stop(StopReason::LogFailed(format!("{path}: {error}"))));
+                actions.push(Action::Stop(StopReason::LogFailed(format!("{path}: {error}"))));
+                return false;
             }
-            Ok(Whereabouts::Moved) => self.reports.tell_moved(now, &path),
+            Ok(Whereabouts::Moved) => cx.reports.tell_moved(now, &path),
             // It does not end, because a restart would find an empty directory, and its memory may have the last copy of the state.
-            Ok(Whereabouts::Gone) if !std::mem::replace(&mut self.presence.is_gone, true) => {
-                self.events.push(Event::Differs)
+            Ok(Whereabouts::Gone) if !std::mem::replace(&mut self.is_gone, true) => {
+                cx.events.push(Event::Differs)
             }
             Ok(Whereabouts::Gone | Whereabouts::AtItsPath) => {}
         }
-        if is_vouched && !self.marks.has_used_word {
-            self.take_vouch();
+        if is_vouched && !cx.marks.has_used_word {
+            FileWatch::take_vouch(cx);
         }
-        if !self.presence.is_gone && checkpoint == self.files.current_checkpoint() {
-            self.repair_files(lost, lacks_identity);
+        let is_current = !self.is_gone && checkpoint == cx.files.current_checkpoint();
+        let renews = is_current && (self.repair_files(cx, lost) || lacks_identity);
+        if renews {
+            cx.marks.order(Mark::Renew);
+            cx.core.return_mark().into_iter().for_each(|mark| cx.marks.order(Mark::Returning(Some(mark))));
         }
-        self.presence.problem().into_iter().for_each(|problem| self.reports.tell_lost_files(now, &problem));
+        self.problem().into_iter().for_each(|problem| cx.reports.tell_lost_files(now, &problem));
+        renews
     }
 
     /// A lost checkpoint or an older log is replaced once in a run, because the service itself may be moving them away. The log that
-    /// takes the votes is always replaced.
-    fn repair_files(&mut self, lost: Vec<FileName>, lacks_identity: bool) {
-        let (presence, checkpoint) = (&mut self.presence, self.files.current_checkpoint());
+    /// takes the votes is always replaced. Returns whether a repair begins.
+    fn repair_files(&mut self, cx: &mut Context<impl Consensus>, lost: Vec<FileName>) -> bool {
+        let checkpoint = cx.files.current_checkpoint();
         // The newest log may begin below its name [V7-21]. A start needs a checkpoint that reaches the name.
-        let newest = self.files.index().files().last().map(|log| log.name);
-        let is_news = |name: &FileName| !presence.lost.contains(name);
+        let newest = cx.files.index().files().last().map(|log| log.name);
+        let is_news = |name: &FileName| !self.lost.contains(name);
         let has_lost_newest =
             newest.map(FileName::Log).is_some_and(|log| lost.contains(&log) && is_news(&log));
-        let begins = has_lost_newest || (!presence.has_repaired && lost.iter().any(is_news));
+        let begins = has_lost_newest || (!self.has_repaired && lost.iter().any(is_news));
         let has_lost_log = lost.iter().any(|name| matches!(name, FileName::Log(_)));
-        if lost.is_empty() && !presence.lost.is_empty() {
+        if lost.is_empty() && !self.lost.is_empty() {
             tracing::warn!("a new checkpoint has replaced the deleted files");
         }
-        presence.repairs_after.take_if(|before| lost.is_empty() || (*before != checkpoint && !has_lost_log));
-        presence.lost = lost;
+        self.repairs_after.take_if(|before| lost.is_empty() || (*before != checkpoint && !has_lost_log));
+        self.lost = lost;
         if begins {
             RareBranch::FilesDeleted.reached();
-            (presence.repairs_after, presence.has_repaired) = (Some(checkpoint), true);
-            self.events.push(Event::FilesDamaged);
-        } else if presence.is_repairing() && self.core.role() == Role::Secondary {
-            self.events.extend(newest.map(|name| Event::SaveCheckpoint(name.previous())));
+            (self.repairs_after, self.has_repaired) = (Some(checkpoint), true);
+            cx.events.push(Event::FilesDamaged);
+        } else if self.is_repairing() && cx.core.role() == Role::Secondary {
+            cx.events.extend(newest.map(|name| Event::SaveCheckpoint(name.previous())));
         }
-        if begins || lacks_identity {
-            self.marks.order(Mark::Renew);
-            self.service.forget_written_repairs();
-            self.core
-                .return_mark()
-                .into_iter()
-                .for_each(|mark| self.marks.order(Mark::Returning(Some(mark))));
-        }
+        begins
     }
 }

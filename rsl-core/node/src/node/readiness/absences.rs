@@ -30,13 +30,13 @@ struct Excuse {
 
 /// A line for the operator.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(crate) enum News {
     Out { member: MemberId, seconds: u64, why: String },
     Back(MemberId),
 }
 
 #[derive(Debug)]
-pub(super) struct Absences {
+pub(crate) struct Absences {
     own: MemberId,
     patience: Duration,
     /// How old the last acknowledgement of a member may be that counts.
@@ -47,7 +47,7 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    pub(super) fn new(settings: &Parameters) -> Absences {
+    pub(crate) fn new(settings: &Parameters) -> Absences {
         Absences {
             own: settings.member,
             patience: settings.election_delay.max(CHECK_INTERVAL) * DELAYS,
@@ -58,16 +58,16 @@ impl Absences {
         }
     }
 
-    pub(super) const fn lately(&self) -> Duration {
+    pub(crate) const fn lately(&self) -> Duration {
         self.lately
     }
 
-    pub(super) const fn check_at(&self) -> Instant {
+    pub(crate) const fn check_at(&self) -> Instant {
         self.check_at
     }
 
     /// Notes an answer of a member that acknowledges no vote.
-    pub(super) fn hear(&mut self, now: Instant, message: &Message) {
+    pub(crate) fn hear(&mut self, now: Instant, message: &Message) {
         let (promised, follows) = match message {
             Message::NotAccepted(header) => (header.ballot, true),
             Message::StatusResponse(status) => (status.max_ballot, status.state == Role::Secondary as u32),
@@ -79,7 +79,7 @@ impl Absences {
     }
 
     /// Looks at this replica, of which `unready` says why it does not count, and as primary at the others too.
-    pub(super) fn check(&mut self, now: Instant, unready: Option<String>, status: &Status) -> Vec<News> {
+    pub(crate) fn check(&mut self, now: Instant, unready: Option<String>, status: &Status) -> Vec<News> {
         self.check_at = now + CHECK_INTERVAL;
         let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();
         let peers =

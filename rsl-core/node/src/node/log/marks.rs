@@ -4,10 +4,10 @@
 
 use std::{io, mem};
 
-use super::Action;
 use crate::engine::Consensus;
 use crate::files::Files;
 use crate::format::Repairs;
+use crate::node::Action;
 use crate::types::Position;
 
 /// While a disk hangs, so many actions wait at most. Further messages are dropped, as the network may do.
@@ -57,11 +57,11 @@ impl Mark {
 
 /// What the directory contains, and what is on its way there.
 #[derive(Debug, Default)]
-pub(super) struct Marks {
+pub(crate) struct Marks {
     return_mark: Option<Position>,
-    pub(super) is_vouched: bool,
+    pub(crate) is_vouched: bool,
     /// An operator's word has been used up since the last look at the files began, so that look may still have seen it.
-    pub(super) has_used_word: bool,
+    pub(crate) has_used_word: bool,
     has_relearned: bool,
     /// The marks for the next batch, and the number of those that are not durable yet.
     due: Vec<Mark>,
@@ -70,33 +70,33 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    pub(super) fn new(return_mark: Option<Position>) -> Marks {
+    pub(crate) fn new(return_mark: Option<Position>) -> Marks {
         Marks { return_mark, ..Marks::default() }
     }
 
-    pub(super) fn order(&mut self, mark: Mark) {
+    pub(crate) fn order(&mut self, mark: Mark) {
         self.due.push(mark);
         self.unwritten += 1;
     }
 
-    pub(super) const fn are_due(&self) -> bool {
+    pub(crate) const fn are_due(&self) -> bool {
         !self.due.is_empty()
     }
 
-    pub(super) const fn are_unwritten(&self) -> bool {
+    pub(crate) const fn are_unwritten(&self) -> bool {
         self.unwritten > 0
     }
 
-    pub(super) fn take_due(&mut self) -> Vec<Mark> {
+    pub(crate) fn take_due(&mut self) -> Vec<Mark> {
         mem::take(&mut self.due)
     }
 
-    pub(super) const fn written(&mut self, count: usize) {
+    pub(crate) const fn written(&mut self, count: usize) {
         self.unwritten -= count;
     }
 
     /// Keeps the actions back that have to wait for a mark, or puts them first when all marks are durable.
-    pub(super) fn hold(&mut self, actions: &mut Vec<Action>) {
+    pub(crate) fn hold(&mut self, actions: &mut Vec<Action>) {
         if self.unwritten > 0 {
             for action in actions.extract_if(.., |action| action.follows_marks()) {
                 let is_losable = matches!(action, Action::Send(..) | Action::Flush | Action::Observe(_));
@@ -111,7 +111,7 @@ impl Marks {
     }
 
     /// Has the directory say what the engine knows. This must happen before the replica writes what it learns, and before it votes.
-    pub(super) fn update(&mut self, core: &impl Consensus) {
+    pub(crate) fn update(&mut self, core: &impl Consensus) {
         let mark = core.return_mark();
         let has_ended = mark.is_none() && self.return_mark.is_some();
         if has_ended || (self.is_vouched && !core.must_relearn()) {

@@ -9,7 +9,7 @@ use crate::types::Decree;
 use crate::wire::Message;
 
 #[derive(Debug, Default)]
-pub(super) struct Appends {
+pub(crate) struct Appends {
     /// The last append, and the last one that is known to be durable.
     last: AppendSeq,
     durable: AppendSeq,
@@ -17,23 +17,23 @@ pub(super) struct Appends {
     unlogged: VecDeque<(AppendSeq, Decree)>,
     /// The newest contents for the progress file, and the append that they wait for, if they do.
     note: Option<(format::Progress, Option<AppendSeq>)>,
-    pub(super) outbox: Outbox,
+    pub(crate) outbox: Outbox,
 }
 
 impl Appends {
     /// Whether records are on their way to the disk.
-    pub(super) fn are_pending(&self) -> bool {
+    pub(crate) fn are_pending(&self) -> bool {
         self.durable < self.last
     }
 
     /// Whether the progress file has to be written now.
-    pub(super) fn has_progress(&self) -> bool {
+    pub(crate) fn has_progress(&self) -> bool {
         self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
     }
 
     /// What the batch of this turn writes to the progress file. A new log file or configuration is noted before its first record is
     /// acknowledged. A mere advance gets a batch of its own after that, so that no acknowledgement waits for it [HARD-398].
-    pub(super) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
+    pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();
             let (note, after) = self.note.as_mut().filter(|_| is_due)?;
@@ -47,7 +47,7 @@ impl Appends {
     }
 
     /// Notes a batch that ends with `through`, and the lowest decree of its votes.
-    pub(super) fn submitted(&mut self, through: AppendSeq, first_vote: Option<Decree>, progress: &Progress) {
+    pub(crate) fn submitted(&mut self, through: AppendSeq, first_vote: Option<Decree>, progress: &Progress) {
         self.last = through;
         if let Some(first) = first_vote {
             self.unlogged.push_back((through, first));
@@ -56,7 +56,7 @@ impl Appends {
     }
 
     /// Notes that the log is durable up to `through`, and returns the messages that may leave now. `None` if that was known.
-    pub(super) fn written(
+    pub(crate) fn written(
         &mut self,
         through: AppendSeq,
         progress: &Progress,

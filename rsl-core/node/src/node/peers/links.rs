@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::summaries::REPEAT;
-use crate::engine::{Destination, PeerLink};
-use crate::types::{Configuration, Instant, MemberId, RareBranch};
-use crate::wire::{Announcement, Kind, Message};
+use crate::engine::{Consensus, Destination, Event, PeerLink};
+use crate::node::Action;
+use crate::node::checks::REPEAT_INTERVAL;
+use crate::node::context::Context;
+use crate::node::duties::Turn;
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
+use crate::wire::{Announcement, Header, Kind, Message, Named};
 
 /// The shortest time for which a connection may be silent. One or two lost packets are no reason to replace it.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
@@ -23,7 +26,7 @@ const SLOWEST_BYTE: u64 = 8;
 
 /// What has to be done about one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(crate) enum Remedy {
     Probe,
     Redial,
     SendAgain,
@@ -60,39 +63,95 @@ impl Link {
 }
 
 #[derive(Debug)]
-pub(super) struct Links {
+pub(crate) struct Links {
     links: BTreeMap<MemberId, Link>,
     /// The time for a question, and again for the probe.
     patience: Duration,
     /// No link is due before.
     due_at: Option<Instant>,
+    /// The peers with which a long message has advanced since the last turn.
+    moving: Vec<MemberId>,
 }
 
 impl Links {
-    pub(super) fn new(election_delay: Duration) -> Links {
-        Links { links: BTreeMap::new(), patience: election_delay.max(SHORTEST_SILENCE) / 2, due_at: None }
+    pub(crate) fn new(election_delay: Duration) -> Links {
+        Links {
+            links: BTreeMap::new(),
+            patience: election_delay.max(SHORTEST_SILENCE) / 2,
+            due_at: None,
+            moving: Vec::new(),
+        }
     }
 
-    pub(super) const fn deadline(&self) -> Option<Instant> {
+    pub(crate) const fn deadline(&self) -> Option<Instant> {
         self.due_at
     }
 
     /// The members of this configuration, except `own`, are the peers from here on.
-    pub(super) fn enter(&mut self, configuration: &Configuration, own: MemberId) {
+    pub(crate) fn enter(&mut self, configuration: &Configuration, own: MemberId) {
         let mut earlier = std::mem::take(&mut self.links);
         let peers = configuration.members.nodes.iter().map(|node| node.id).filter(|member| *member != own);
         self.links = peers.map(|member| (member, earlier.remove(&member).unwrap_or_default())).collect();
     }
 
+    /// Sends the receipts and the probes that are due, and replaces connections.
+    pub(crate) fn watch(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        turn: Turn<'_>,
+        actions: &mut Vec<Action>,
+    ) {
+        let Turn { now, environment, .. } = turn;
+        if self.moving.is_empty() && self.deadline().is_none_or(|at| now < at) {
+            return;
+        }
+        let (peers, version) = (environment.links(), cx.core.version());
+        for peer in &peers {
+            if self.moving.contains(&peer.member) && self.takes_receipt(now, peer) {
+                let header = Header::new(version, cx.settings.engine.member, Decree::ZERO, 0, Ballot::EMPTY);
+                actions.push(Action::Send(Destination::Peer(peer.member), Named::Receipt(header, ()).into()));
+            }
+        }
+        self.moving.clear();
+        for (member, remedy) in self.take_due(now, &peers) {
+            match remedy {
+                Remedy::Probe => actions.push(probe(&cx.core, member)),
+                Remedy::Redial => {
+                    cx.reports.tell_silent_connection(now, member);
+                    actions.push(Action::Redial(member));
+                }
+                Remedy::SendAgain => cx.events.push(Event::Reset(member)),
+            }
+        }
+    }
+
+    /// A member closes the connection at a packet above its limit, so the smallest limit counts for all.
+    pub(crate) fn agree_on_limit(&self, cx: &mut Context<impl Consensus>, now: Instant) {
+        let own = cx.settings.engine.max_vote_len;
+        for (limit, member) in self.limits().filter(|(limit, _)| *limit != own) {
+            cx.reports.tell_other_limit(now, member, limit, own);
+        }
+        let limit = self.limits().map(|(limit, _)| limit).fold(own, u64::min);
+        if cx.state.admission.set_limit(limit) != limit {
+            cx.events.push(Event::VoteLimit(limit));
+        }
+    }
+
+    /// Like [`moved`](Self::moved), and the member gets a receipt.
+    pub(crate) fn note_traffic(&mut self, now: Instant, member: MemberId) {
+        self.moved(now, member);
+        self.moving.push(member);
+    }
+
     /// The longest vote that each peer takes, as far as it has said that.
-    pub(super) fn limits(&self) -> impl Iterator<Item = (u64, MemberId)> {
+    pub(crate) fn limits(&self) -> impl Iterator<Item = (u64, MemberId)> {
         self.links
             .iter()
             .filter_map(|(member, link)| Some((link.announcement?.max_vote_len?.get().into(), *member)))
     }
 
     /// A message leaves on the connections that this replica has opened.
-    pub(super) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
+    pub(crate) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
         let peers = match to {
             Destination::Connection(_) => return,
             _ if !is_question(message.kind()) => return,
@@ -112,7 +171,7 @@ impl Links {
     }
 
     /// A probe leaves on the connection to this member.
-    pub(super) fn expect_answer(&mut self, now: Instant, member: MemberId) {
+    pub(crate) fn expect_answer(&mut self, now: Instant, member: MemberId) {
         let until = now + self.patience;
         // The answer to a greeting may be refused or unreadable, which another connection would not change.
         if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
@@ -122,7 +181,7 @@ impl Links {
     }
 
     /// An answer has arrived on the connection to this member. Returns whether it announces another limit than before.
-    pub(super) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
+    pub(crate) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
         (link.silence, link.pause) = (None, Duration::ZERO);
         let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
@@ -136,43 +195,43 @@ impl Links {
 
     /// Whether it is unknown that the connection to this member delivers. Summaries are no questions, so between secondaries nothing
     /// else would show that it has stopped. Legacy members get no summaries, and log each question.
-    pub(super) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
-        let is_stale = |at| now.since(at) >= REPEAT && self.summarized_process(member).is_some();
+    pub(crate) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
+        let is_stale = |at| now.since(at) >= REPEAT_INTERVAL && self.summarized_process(member).is_some();
         self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
     }
 
     /// The incarnation of the process that answers at the address of this member, if it knows summaries.
-    pub(super) fn summarized_process(&self, member: MemberId) -> Option<u64> {
+    pub(crate) fn summarized_process(&self, member: MemberId) -> Option<u64> {
         let announcement = self.links.get(&member)?.announcement?;
         announcement.standing.map(|_| announcement.incarnation)
     }
 
     /// The incarnation of the process that answers at the address of this member, whatever its release.
-    pub(super) fn process(&self, member: MemberId) -> Option<u64> {
+    pub(crate) fn process(&self, member: MemberId) -> Option<u64> {
         Some(self.links.get(&member)?.announcement?.incarnation)
     }
 
     /// Whether the process that has answered last at the address of this member knows no summaries.
-    pub(super) fn is_earlier_release(&self, member: MemberId) -> bool {
+    pub(crate) fn is_earlier_release(&self, member: MemberId) -> bool {
         self.process(member).is_some() && self.summarized_process(member).is_none()
     }
 
     /// A long message to or from this member has advanced, and an answer may be queued after it.
-    pub(super) fn moved(&mut self, now: Instant, member: MemberId) {
+    pub(crate) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
             *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
         }
     }
 
     /// Whether a receipt for a long message is due. Behind packets that wait it would come too late.
-    pub(super) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
+    pub(crate) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
         let link =
             self.links.get_mut(&peer.member).filter(|link| link.has_receipts() && link.receipt_at <= now);
         link.filter(|_| peer.unsent == 0).map(|link| link.receipt_at = now + RECEIPT_INTERVAL).is_some()
     }
 
     /// The connection to this member has ended. A peer that closes each new one must not get a long message over and over.
-    pub(super) fn ended(&mut self, now: Instant, member: MemberId) {
+    pub(crate) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
         (link.silence, link.answered_at) = (None, None);
         if link.reset_at.is_none() {
@@ -184,7 +243,7 @@ impl Links {
 
     /// What is due. A connection that is not open, or takes no more bytes, is left to the timeouts of sending: a probe would
     /// only be queued after the other packets.
-    pub(super) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
+    pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {
             if link.reset_at.take_if(|at| *at <= now).is_some() {
@@ -208,6 +267,11 @@ impl Links {
         self.due_at = self.links.values().filter_map(Link::deadline).min();
         due
     }
+}
+
+/// A question that every member answers at once.
+pub(crate) fn probe(core: &impl Consensus, member: MemberId) -> Action {
+    Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(core.version())))
 }
 
 /// Whether the sender waits for something in return. The others would make an idle set probe all the time.

@@ -38,7 +38,7 @@ const FULL_VOTE: usize = 512 * 1024;
 
 /// The state for the loop of one replica.
 #[derive(Debug)]
-pub(super) struct BatchDelay {
+pub(crate) struct BatchDelay {
     phase: Phase,
     /// The role in which that phase has begun.
     role: Role,
@@ -95,7 +95,7 @@ impl Default for BatchDelay {
 
 impl BatchDelay {
     /// Returns what goes to the engine in this turn.
-    pub(super) fn take(&mut self, now: Instant, role: Role, admission: &Admission) -> Taken {
+    pub(crate) fn take(&mut self, now: Instant, role: Role, admission: &Admission) -> Taken {
         let has_same_role = std::mem::replace(&mut self.role, role) == role;
         match self.phase {
             Phase::Voting { until } if has_same_role && now < until => {
@@ -174,17 +174,17 @@ impl BatchDelay {
     }
 
     /// Whether several votes may be in flight.
-    pub(super) const fn set_pipelining(&mut self, yes: bool) {
+    pub(crate) const fn set_pipelining(&mut self, yes: bool) {
         self.is_pipelining = yes;
     }
 
     /// Whether the next requests are likely to arrive during the present vote.
-    pub(super) const fn overlaps(&self) -> bool {
+    pub(crate) const fn overlaps(&self) -> bool {
         self.overlaps > 0
     }
 
     /// The log has written a batch in this time.
-    pub(super) fn written(&mut self, took: Duration) {
+    pub(crate) fn written(&mut self, took: Duration) {
         self.pace.written(took);
     }
 
@@ -205,14 +205,14 @@ impl BatchDelay {
     }
 
     /// Reports that requests which this replica has forwarded have passed, or were given back.
-    pub(super) fn forwards_ended(&mut self, now: Instant, admission: &Admission) {
+    pub(crate) fn forwards_ended(&mut self, now: Instant, admission: &Admission) {
         if self.role == Role::Secondary && matches!(self.phase, Phase::Voting { .. }) {
             self.await_clients(now, now.since(self.sent_at), admission);
         }
     }
 
     /// Reports that the engine's vote was chosen after the duration `vote`.
-    pub(super) fn voted(&mut self, now: Instant, vote: Duration, admission: &Admission) {
+    pub(crate) fn voted(&mut self, now: Instant, vote: Duration, admission: &Admission) {
         self.pace.voted(now, vote);
         if matches!(self.phase, Phase::Voting { .. }) {
             self.await_clients(now, vote, admission);
@@ -251,7 +251,7 @@ impl BatchDelay {
     }
 
     /// When the waiting requests must be checked again without any other event.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.phase {
             Phase::Idle => None,
             Phase::Due => Some(Instant(0)),

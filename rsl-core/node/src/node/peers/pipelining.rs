@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::identity::IdentityState;
-use super::{Environment, NodeSettings};
 use crate::engine::{Consensus, Role};
+use crate::node::checks::IdentityState;
+use crate::node::{Environment, NodeSettings};
 use crate::types::{Decree, Instant};
 
 /// How long the first primary of a set waits to learn that a connected founder is not a legacy one.
 const FOUNDING: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct PipeliningSwitch {
+pub(crate) struct PipeliningSwitch {
     /// The setting says so, or the set was founded so.
     is_wanted: bool,
     is_wanted_by_founders: bool,
@@ -20,7 +20,7 @@ pub(super) struct PipeliningSwitch {
 }
 
 impl PipeliningSwitch {
-    pub(super) fn new(settings: &NodeSettings) -> PipeliningSwitch {
+    pub(crate) fn new(settings: &NodeSettings) -> PipeliningSwitch {
         PipeliningSwitch {
             is_wanted: settings.pipelining,
             is_wanted_by_founders: settings.found_with_pipelining,
@@ -32,12 +32,12 @@ impl PipeliningSwitch {
     /// A new set does not wait for its last founder. `None` if there is nothing to decide.
     ///
     /// It is decided in every role, because a replica proposes its first vote in the turn in which it becomes primary.
-    pub(super) fn may_begin(
+    pub(crate) fn may_begin(
         &mut self,
         now: Instant,
         core: &impl Consensus,
         identity: &IdentityState,
-        environment: &impl Environment,
+        environment: &dyn Environment,
     ) -> Option<bool> {
         // Each configuration begins anew.
         self.is_wanted |= identity.resumes_pipelining() && self.is_wanted_by_founders;

@@ -8,9 +8,12 @@ use std::time::Duration;
 
 use super::identity::view;
 use super::summaries::MAX_CHECKSUMS;
-use super::{Action, Mark, Observation, ReplicaNode};
 use crate::engine::{Caller, ConnectionId, Consensus, Destination, Direction, Event, Origin};
 use crate::format::Repairs;
+use crate::node::context::Context;
+use crate::node::member::Member;
+use crate::node::peers::probe;
+use crate::node::{Action, Mark, Observation};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{
     Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement, StatusResponse,
@@ -20,9 +23,9 @@ use crate::wire::{
 const REFUSAL_LASTS: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(super) struct Refusals {
+pub(crate) struct Refusals {
     /// The connections on which a refusal has left in this second.
-    pub(super) told: BTreeSet<ConnectionId>,
+    told: BTreeSet<ConnectionId>,
     /// The members whose answers were dropped. The engine asks them again when they have passed.
     unheard: BTreeSet<MemberId>,
     /// When a member has last said that it knows this member id at another address.
@@ -30,8 +33,13 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
+    /// Each refusal may be sent once more.
+    pub(crate) fn forget_told(&mut self) {
+        self.told.clear();
+    }
+
     /// A duplicate invites nobody: an empty member would take its list, and so its address for that of the member [V7-27].
-    pub(super) fn withholds(&self, now: Instant, message: &Message) -> bool {
+    pub(crate) fn withholds(&self, now: Instant, message: &Message) -> bool {
         self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LASTS && message.kind() == Kind::Join)
     }
 }
@@ -50,9 +58,10 @@ struct Arrival<'a> {
     statement: Option<&'a Statement>,
 }
 
-impl<C: Consensus> ReplicaNode<C> {
-    pub(super) fn receive(
+impl Member {
+    pub(crate) fn receive(
         &mut self,
+        cx: &mut Context<impl Consensus>,
         now: Instant,
         from: Origin,
         message: Message,
@@ -60,24 +69,22 @@ impl<C: Consensus> ReplicaNode<C> {
         actions: &mut Vec<Action>,
     ) {
         let (kind, member) = (message.kind(), message.header().member);
-        let Some(identity) = &mut self.identity else {
-            return self.events.push(Event::Message { from, message });
-        };
-        let is_adrift = identity.is_adrift(&self.core);
+        let identity = &mut self.identity;
+        let is_adrift = identity.is_adrift(&cx.core);
         let machine = &mut identity.machine;
         machine.set_adrift(is_adrift);
-        let mut passed = machine.check(now, view(&self.core), &from, &message, announcement);
+        let mut passed = machine.check(now, view(&cx.core), &from, &message, announcement);
         // A store would still have the state of the former set.
         if passed == Err(Refusal::OtherSet)
             && let Some(set) = machine.caller(&from, member).and_then(|caller| caller.settled)
             && identity.may_leave_for(&from, &message)
-            && !self.state.stored.is_on()
+            && !cx.state.stored.is_on()
         {
-            self.marks.order(Mark::ForgetHistory);
-            self.events.push(Event::OtherSet);
-            identity.leave_for(now, set, &self.core, actions);
-            *self.state.service.repairs.lock() = Repairs::default();
-            passed = identity.machine.check(now, view(&self.core), &from, &message, announcement);
+            cx.marks.order(Mark::ForgetHistory);
+            cx.events.push(Event::OtherSet);
+            identity.leave_for(now, set, &cx.core, actions);
+            *cx.state.service.repairs.lock() = Repairs::default();
+            passed = identity.machine.check(now, view(&cx.core), &from, &message, announcement);
         }
         let machine = &mut identity.machine;
         machine.take_alerts().iter().for_each(|alert| tracing::error!("{alert}"));
@@ -91,83 +98,91 @@ impl<C: Consensus> ReplicaNode<C> {
         if let Err(refusal) = passed {
             // The engine counts no replica that it does not list, but a founder has to know that one calls.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
-            self.refuse(&arrival, &message, refusal, actions);
+            self.refuse(cx, &arrival, &message, refusal, actions);
             // A numbered question has no name. By the answer another set sees whom it has asked, but a duplicate would get its vote.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
-                self.events.push(Event::Message { from, message });
+                cx.events.push(Event::Message { from, message });
             }
             return;
         }
         if from.direction == Direction::Outbound {
-            self.note_answer(now, &message, announcement);
+            self.note_answer(cx, now, &message, announcement);
         }
         (kind == Kind::Summary).then(|| self.summaries.note_sign_of(now, member));
-        if is_adrift && !self.may_take_from(now, &arrival, &message, actions) {
+        if is_adrift && !self.may_take_from(cx, now, &arrival, &message, actions) {
             return;
         }
         if matches!(
             kind,
             Kind::Summary | Kind::MemberNote | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer
         ) {
-            return self.take_parcel(now, &arrival, message.into(), actions);
+            return self.take_parcel(cx, now, &arrival, message.into(), actions);
         }
-        self.hear_history(now, &arrival, arrival.statement, Vec::new());
+        self.hear_history(cx, now, &arrival, arrival.statement, Vec::new());
         let held = match &message {
             // The newest record does not count: a start drops a torn one.
-            Message::VoteAccepted(ack) if self.core.is_primary() && ack.ballot == self.core.promised() => {
-                Some(ack.decree.previous().min(self.core.passed()))
+            Message::VoteAccepted(ack) if cx.core.is_primary() && ack.ballot == cx.core.promised() => {
+                Some(ack.decree.previous().min(cx.core.passed()))
             }
             _ => Announcement::fits(&message).then_some(Decree::ZERO),
         };
-        match self.check_past(&arrival, held) {
-            Err(refusal) => self.refuse(&arrival, &message, refusal, actions),
-            Ok(()) => self.take_message(now, &arrival, message, announcement, actions),
+        match self.check_past(cx, &arrival, held) {
+            Err(refusal) => self.refuse(cx, &arrival, &message, refusal, actions),
+            Ok(()) => self.take_message(cx, now, &arrival, message, announcement, actions),
         }
     }
 
     /// Whatever else is wrong with a member, its connection delivers.
-    fn note_answer(&mut self, now: Instant, message: &Message, announcement: Option<&Announcement>) {
-        self.absences.hear(now, message);
+    fn note_answer(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        now: Instant,
+        message: &Message,
+        announcement: Option<&Announcement>,
+    ) {
+        cx.absences.hear(now, message);
         if let Message::StatusResponse(StatusResponse { header, .. }) = message
-            && self.summaries.members.contains(header.member)
+            && cx.members.contains(header.member)
         {
             self.wishes.note_answer(header.member, header.configuration);
         }
         let (member, links) = (message.header().member, &mut self.links);
         let (before, has_other_limit) = (links.process(member), links.answered(now, message, announcement));
         let is_new_process = links.process(member) != before;
-        self.service.has_news |= is_new_process;
+        is_new_process.then(|| self.service.note_news());
         self.summaries.has_answer |=
             announcement.is_some() && (is_new_process || message.kind() != Kind::ReadIndexResponse);
         if has_other_limit {
-            self.agree_on_limit(now);
+            self.links.agree_on_limit(cx, now);
         }
     }
 
     /// A directory that is adrift takes nothing from a set that could become a record, until it belongs to that set [V7-45].
     fn may_take_from(
         &mut self,
+        cx: &Context<impl Consensus>,
         now: Instant,
         arrival: &Arrival<'_>,
         message: &Message,
         actions: &mut Vec<Action>,
     ) -> bool {
         let set = arrival.caller.and_then(|caller| caller.settled);
-        let Some((identity, set)) = self.identity.as_mut().zip(set) else { return true };
+        let (identity, Some(set)) = (&mut self.identity, set) else { return true };
         if identity.machine.is_source(&arrival.from, message) {
-            identity.adopt(now, set, &self.core, actions);
-            *self.state.set_identity.lock() = Some(set);
+            identity.adopt(now, set, &cx.core, actions);
+            *cx.state.set_identity.lock() = Some(set);
             return true;
         }
         // The engine only asks for an invitation to a later configuration.
-        let is_later = message.header().configuration > self.core.reached().1 && message.kind() != Kind::Join;
+        let is_later = message.header().configuration > cx.core.reached().1 && message.kind() != Kind::Join;
         is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
     }
 
     /// Compares the sender's history with that of this replica. `checksums` are those of a summary [V7-47].
     fn hear_history(
         &mut self,
+        cx: &Context<impl Consensus>,
         now: Instant,
         arrival: &Arrival<'_>,
         statement: Option<&Statement>,
@@ -175,7 +190,7 @@ impl<C: Consensus> ReplicaNode<C> {
     ) {
         let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
         let Some(caller) = arrival.caller.filter(|_| has_sample && arrival.is_of_set) else { return };
-        let (history, differences) = (self.state.history.lock(), &mut self.summaries.differences);
+        let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
             // Only the growth of these sums counts. They must not begin with 0, like a hash that can be continued.
@@ -190,10 +205,10 @@ impl<C: Consensus> ReplicaNode<C> {
         differences.hear(now, caller.member, caller.incarnation, sample);
         differences.compare(now, |decree| history.after(decree));
         let speaks_for_set =
-            |stated: &Statement| stated.has_majority && stated.configuration > self.core.reached().1;
+            |stated: &Statement| stated.has_majority && stated.configuration > cx.core.reached().1;
         if statement.is_some_and(speaks_for_set)
             && caller.settled.is_some()
-            && caller.settled == *self.state.set_identity.lock()
+            && caller.settled == *cx.state.set_identity.lock()
         {
             self.summaries.refuted = self.summaries.refuted.or(differences.of(caller.member));
         }
@@ -201,9 +216,17 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// Checks the history and the directory of a sender that is the member which it names, and remembers the decree that it has
     /// said to hold [V7-46].
-    fn check_past(&mut self, arrival: &Arrival<'_>, held: Option<Decree>) -> Result<(), Refusal> {
+    fn check_past(
+        &mut self,
+        cx: &Context<impl Consensus>,
+        arrival: &Arrival<'_>,
+        held: Option<Decree>,
+    ) -> Result<(), Refusal> {
         // A replica that has stopped for a difference judges nobody.
-        let Some(identity) = self.identity.as_mut().filter(|_| !self.state.differs()) else { return Ok(()) };
+        if cx.state.differs() {
+            return Ok(());
+        }
+        let identity = &mut self.identity;
         // Until a connection has stated its process, its messages count as those of the member's last one, which may have ended.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
@@ -225,6 +248,7 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Drops a message, and tells the sender why.
     fn refuse(
         &mut self,
+        cx: &mut Context<impl Consensus>,
         arrival: &Arrival<'_>,
         message: &Message,
         refusal: Refusal,
@@ -233,35 +257,41 @@ impl<C: Consensus> ReplicaNode<C> {
         let (Arrival { from, member, .. }, kind) = (*arrival, message.kind());
         if kind != Kind::Reminder && (self.refusals.told.insert(from.connection) || kind == Kind::StatusQuery)
         {
-            self.remind(arrival, Some(refusal), actions);
+            self.remind(cx, arrival, Some(refusal), actions);
         }
-        if from.direction == Direction::Outbound && self.summaries.members.contains(member) {
+        if from.direction == Direction::Outbound && cx.members.contains(member) {
             self.refusals.unheard.insert(member);
         }
         match refusal {
             // Without its identity it takes no refusal from members that it does not list. An invitation gives it that.
             Refusal::OldDirectory if kind == Kind::JoinRequest => {
-                self.events.push(Event::Message { from, message: message.clone() })
+                cx.events.push(Event::Message { from, message: message.clone() })
             }
             // An earlier release would act on an answer, although its directory is old.
             Refusal::OldDirectory => {}
-            Refusal::OtherHistory => self.answer_only(from, message),
+            Refusal::OtherHistory => self.answer_only(cx, from, message),
             _ if member.is_empty() => {}
-            _ if matches!(message, Message::StatusQuery(_)) => self.answer_only(from, message),
+            _ if matches!(message, Message::StatusQuery(_)) => self.answer_only(cx, from, message),
             _ => actions.push(Action::Observe(Observation::Stranger(member))),
         }
     }
 
     /// Sends the result of the check to a sender that knows such messages.
-    fn remind(&self, arrival: &Arrival<'_>, refusal: Option<Refusal>, actions: &mut Vec<Action>) {
+    fn remind(
+        &self,
+        cx: &Context<impl Consensus>,
+        arrival: &Arrival<'_>,
+        refusal: Option<Refusal>,
+        actions: &mut Vec<Action>,
+    ) {
         let caller = arrival.caller.filter(|caller| caller.standing.is_some());
-        let Some((identity, caller)) = self.identity.as_ref().zip(caller) else { return };
+        let (identity, Some(caller)) = (&self.identity, caller) else { return };
         let is_member = matches!(refusal, None | Some(Refusal::OtherHistory | Refusal::OldDirectory))
-            && !self.state.differs();
+            && !cx.state.differs();
         let lacks = caller.standing == Some(Standing::InDoubt) || identity.generations.is_old(&caller);
         let demand = identity.generations.demand(&caller).filter(|_| is_member && lacks);
-        let (history, mut reminder) = (self.state.history.lock(), Reminder::default());
-        let mut statement = identity.statement(&self.core, &history);
+        let (history, mut reminder) = (cx.state.history.lock(), Reminder::default());
+        let mut statement = identity.statement(&cx.core, &history);
         let answer =
             arrival.statement.filter(|_| is_member).and_then(|theirs| history.answer(&theirs.history));
         statement.history = answer.filter(|answer| answer.len() > 1).unwrap_or(statement.history);
@@ -273,13 +303,14 @@ impl<C: Consensus> ReplicaNode<C> {
             Direction::Inbound | Direction::Learn => Destination::Connection(arrival.from.connection),
         };
         if refusal.is_some() || demand.is_some() {
-            actions.push(Action::Send(to, Named::Reminder(identity.header(&self.core), reminder).into()));
+            actions.push(Action::Send(to, Named::Reminder(identity.header(&cx.core), reminder).into()));
         }
     }
 
     /// Takes a message that is for the node alone.
     fn take_parcel(
         &mut self,
+        cx: &mut Context<impl Consensus>,
         now: Instant,
         arrival: &Arrival<'_>,
         mut message: Named,
@@ -288,6 +319,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let (Arrival { from, member, is_there, .. }, mut arrival, mut held) = (*arrival, *arrival, None);
         if let Named::Summary(_, summary) = &mut message {
             self.hear_history(
+                cx,
                 now,
                 &arrival,
                 summary.statement.as_ref(),
@@ -304,32 +336,38 @@ impl<C: Consensus> ReplicaNode<C> {
                         began_with: Decree(u64::MAX),
                     });
                 }
-                (caller.settled, held) = (*self.state.set_identity.lock(), Some(summary.held));
+                (caller.settled, held) = (*cx.state.set_identity.lock(), Some(summary.held));
             }
         } else if let Named::Reminder(_, reminder) = &message {
-            return self.take_reminder(now, &arrival, reminder);
+            return self.take_reminder(cx, now, &arrival, reminder);
         }
-        match (self.check_past(&arrival, held), message) {
+        match (self.check_past(cx, &arrival, held), message) {
             (Err(refusal), _) if self.refusals.told.insert(from.connection) => {
-                self.remind(&arrival, Some(refusal), actions)
+                self.remind(cx, &arrival, Some(refusal), actions)
             }
-            (Ok(()), Named::Summary(_, summary)) if is_there && self.summaries.members.contains(member) => {
-                self.take_summary(member, summary)
+            (Ok(()), Named::Summary(_, summary)) if is_there && cx.members.contains(member) => {
+                self.summaries.take(cx, member, summary)
             }
-            (Ok(()), Named::MemberNote(_, note)) if is_there && self.summaries.members.contains(member) => {
+            (Ok(()), Named::MemberNote(_, note)) if is_there && cx.members.contains(member) => {
                 self.wishes.take_note(now, member, note)
             }
             (Ok(()), Named::ServiceReport(_, report) | Named::ServiceAnswer(_, report)) => {
-                self.take_report(now, (from, member, is_there), report)
+                self.service.take_report(cx, now, (from, member, is_there), report)
             }
             _ => {}
         }
     }
 
     /// Takes the result of another member's check of this replica.
-    fn take_reminder(&mut self, now: Instant, arrival: &Arrival<'_>, reminder: &Reminder) {
-        self.hear_history(now, arrival, reminder.statement.as_ref(), Vec::new());
-        let (member, Some(identity)) = (arrival.member, &mut self.identity) else { return };
+    fn take_reminder(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        reminder: &Reminder,
+    ) {
+        self.hear_history(cx, now, arrival, reminder.statement.as_ref(), Vec::new());
+        let (member, identity) = (arrival.member, &mut self.identity);
         let theirs = reminder.statement.map_or(0, |stated| stated.configuration);
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
@@ -338,56 +376,57 @@ impl<C: Consensus> ReplicaNode<C> {
             self.refusals.elsewhere_at = Some(now);
         }
         // What a member remembers from another history says nothing about this one, unless this one has missed a change.
-        let is_apart = self.summaries.differences.of(member).is_some() && theirs <= self.core.reached().1;
+        let is_apart = self.summaries.differences.of(member).is_some() && theirs <= cx.core.reached().1;
         if !is_apart && identity.generations.is_outdated_by(reminder) {
             // A replica in doubt says why it waits.
-            if !self.core.must_relearn() {
-                self.reports.tell_outdated(now, member);
+            if !cx.core.must_relearn() {
+                cx.reports.tell_outdated(now, member);
             }
-            self.events.insert(0, Event::Outdated(reminder.held));
+            cx.events.insert(0, Event::Outdated(reminder.held));
         } else if let Some(refusal) = reminder.refusal.filter(|refusal| *refusal != Refusal::OldDirectory) {
-            self.reports.tell_refusal(now, member, refusal, theirs);
+            cx.reports.tell_refusal(now, member, refusal, theirs);
         }
     }
 
     fn take_message(
         &mut self,
+        cx: &mut Context<impl Consensus>,
         now: Instant,
         arrival: &Arrival<'_>,
         message: Message,
         announcement: Option<&Announcement>,
         actions: &mut Vec<Action>,
     ) {
-        let (Arrival { from, member, .. }, Some(identity)) = (*arrival, &self.identity) else { return };
+        let (Arrival { from, member, .. }, identity) = (*arrival, &self.identity);
         if from.direction == Direction::Outbound && !identity.machine.has_checked(&from) {
             // The answer to the greeting is missing, so nothing says who this is.
-            let is_first = self.summaries.members.contains(member) && self.refusals.unheard.insert(member);
-            return actions.extend(is_first.then(|| self.probe(member)));
+            let is_first = cx.members.contains(member) && self.refusals.unheard.insert(member);
+            return actions.extend(is_first.then(|| probe(&cx.core, member)));
         } else if from.direction == Direction::Outbound && self.refusals.unheard.remove(&member) {
-            self.events.push(Event::Reset(member));
+            cx.events.push(Event::Reset(member));
         }
         if let Some(word) = announcement {
-            *self.state.set_identity.lock() = identity.machine.settled();
+            *cx.state.set_identity.lock() = identity.machine.settled();
             if word.standing == Some(Standing::InDoubt) && matches!(message, Message::StatusQuery(_)) {
-                self.remind(arrival, None, actions);
+                self.remind(cx, arrival, None, actions);
             }
         }
         match (&message, announcement) {
-            _ if self.state.differs() => return self.answer_only(from, &message),
+            _ if cx.state.differs() => return self.answer_only(cx, from, &message),
             (Message::Join(join), Some(announcement)) => {
-                self.inviters.note(&self.state, &from, join, announcement)
+                self.inviters.note(&cx.state, &from, join, announcement)
             }
             _ if message.kind() == Kind::Receipt => self.links.moved(now, member),
             _ => {}
         }
-        self.events.push(Event::Message { from, message });
+        cx.events.push(Event::Message { from, message });
     }
 
     /// Has the engine answer a plain status query, without a name that it could take for a member's.
-    fn answer_only(&mut self, from: Origin, message: &Message) {
+    fn answer_only(&mut self, cx: &mut Context<impl Consensus>, from: Origin, message: &Message) {
         if message.kind() == Kind::StatusQuery {
             let message = Message::StatusQuery(Header { member: MemberId::EMPTY, ..*message.header() });
-            self.events.push(Event::Message { from, message });
+            cx.events.push(Event::Message { from, message });
         }
     }
 }

@@ -9,14 +9,14 @@ use crate::shared::{AgreedDigest, Comparison, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// The other members get this long to agree with this one, before a difference counts as undecided.
-pub(super) const GRACE: Duration = Duration::from_secs(2);
+pub(crate) const GRACE: Duration = Duration::from_secs(2);
 /// A member that differs is not reported after it has been silent for so long. It repeats its checksums more often.
 const SILENCE: Duration = Duration::from_secs(15);
 /// The most processes to remember. Callers need not be members.
 const MAX_PEERS: usize = 64;
 
 /// The first and the last of some decrees.
-pub(super) type Decrees = (Decree, Decree);
+pub(crate) type Decrees = (Decree, Decree);
 
 /// What is known of one process of another member.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ struct Peer {
 
 /// A difference, and whose it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Difference {
+pub(crate) enum Difference {
     /// A majority agrees with this replica.
     Theirs(MemberId, Decrees),
     /// No majority is known to agree or to disagree with it.
@@ -44,22 +44,22 @@ pub(super) enum Difference {
 
 /// A difference as the operator is told of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
-    pub(super) subject: Subject,
-    pub(super) difference: Difference,
+pub(crate) struct Finding {
+    pub(crate) subject: Subject,
+    pub(crate) difference: Difference,
     /// The first command that was answered differently, if that is known.
-    pub(super) first: Option<CommandPosition>,
+    pub(crate) first: Option<CommandPosition>,
     /// The member that differs from a majority stops for it.
-    pub(super) stops: bool,
+    pub(crate) stops: bool,
 }
 
 impl Finding {
-    pub(super) const fn of(subject: Subject, difference: Difference) -> Finding {
+    pub(crate) const fn of(subject: Subject, difference: Difference) -> Finding {
         Finding { subject, difference, first: None, stops: true }
     }
 
     /// Whether the set cannot count on this replica.
-    pub(super) const fn is_unready(self) -> bool {
+    pub(crate) const fn is_unready(self) -> bool {
         self.stops && !matches!(self.difference, Difference::Theirs(..))
     }
 }
@@ -107,12 +107,12 @@ impl fmt::Display for Finding {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Differences {
+pub(crate) struct Differences {
     peers: BTreeMap<MemberId, Peer>,
 }
 
 impl Differences {
-    pub(super) fn hear(
+    pub(crate) fn hear(
         &mut self,
         now: Instant,
         member: MemberId,
@@ -129,22 +129,22 @@ impl Differences {
     }
 
     /// The members have changed. An earlier release has left that out of its sample.
-    pub(super) fn enter(&mut self, members: &MemberSet) {
+    pub(crate) fn enter(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
 
     /// The decrees in which a member is known to differ.
-    pub(super) fn of(&self, member: MemberId) -> Option<Decrees> {
+    pub(crate) fn of(&self, member: MemberId) -> Option<Decrees> {
         Some(self.peers.get(&member)?.different?.0)
     }
 
     /// The same for one process.
-    pub(super) fn of_process(&self, member: MemberId, incarnation: u64) -> Option<Decrees> {
+    pub(crate) fn of_process(&self, member: MemberId, incarnation: u64) -> Option<Decrees> {
         Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
     }
 
     /// The longest history that a member has stated up to this decree, if the others do not contradict it.
-    pub(super) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
+    pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
         let mut samples = self.peers.values().map(|peer| &peer.sample).filter(reaches);
@@ -156,7 +156,7 @@ impl Differences {
     }
 
     /// Compares with the last samples of the others. This replica may have executed more since they have arrived.
-    pub(super) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
+    pub(crate) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
         for peer in self.peers.values_mut() {
             // A sample that begins inside the known decrees may miss the first difference.
             let begins_before = |first| peer.sample.iter().any(|(at, _)| *at < first && own(*at).is_some());
@@ -177,7 +177,7 @@ impl Differences {
     }
 
     /// The gravest difference.
-    pub(super) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
+    pub(crate) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
         let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SILENCE;
         let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;
         let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));

@@ -3,10 +3,8 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
-use std::time::Duration;
 
-use super::ReplicaNode;
-use crate::engine::{CheckpointInfo, Consensus, Event, Origin};
+use crate::engine::{CheckpointInfo, Origin};
 use crate::files::Files;
 use crate::shared::NodeState;
 use crate::storage::OpenMode;
@@ -19,10 +17,10 @@ const MAX_INVITERS: usize = 16;
 /// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, only those
 /// that have left may have a state. They invite the new members until these have chosen something.
 #[derive(Debug, Default)]
-pub(super) struct Inviters(VecDeque<SocketAddrV4>);
+pub(crate) struct Inviters(VecDeque<SocketAddrV4>);
 
 impl Inviters {
-    pub(super) fn note(
+    pub(crate) fn note(
         &mut self,
         state: &NodeState,
         from: &Origin,
@@ -44,23 +42,8 @@ impl Inviters {
     }
 
     /// Each is asked once for an invitation, because its address may belong to another set later.
-    pub(super) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
         self.0.drain(..)
-    }
-}
-
-impl<C: Consensus> ReplicaNode<C> {
-    /// How long the source of any transfer may be silent.
-    pub const fn receive_timeout(&self) -> Duration {
-        self.settings.engine.receive_timeout
-    }
-
-    /// Tells the engine where the served logs begin. Old ones are deleted beside the loop [XFER-54].
-    pub(super) fn note_served_logs(&mut self) {
-        let first = self.state.stored.is_on().then(|| self.files.index().first_served()).flatten();
-        if std::mem::replace(&mut self.serves_from, first) != first {
-            self.events.splice(..0, first.map(Event::ServesFrom));
-        }
     }
 }
 
@@ -69,13 +52,13 @@ impl<C: Consensus> ReplicaNode<C> {
 pub struct Sources {
     /// The learn ports of the peers.
     pub peers: Vec<SocketAddrV4>,
-    pub(super) own: MemberId,
-    pub(super) version: ProtocolVersion,
+    pub(crate) own: MemberId,
+    pub(crate) version: ProtocolVersion,
     /// The highest ballot of the copy is raised to this value.
     pub promised: Ballot,
     /// Older checkpoints are rejected.
-    pub(super) at_least: Decree,
-    pub(super) fingerprint: u64,
+    pub(crate) at_least: Decree,
+    pub(crate) fingerprint: u64,
 }
 
 /// What to do about the checkpoint of a peer.

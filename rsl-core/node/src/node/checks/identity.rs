@@ -7,10 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::generations::Generations;
-use super::{Action, Environment, NodeSettings};
-use crate::engine::{Consensus, Destination, Founding, Origin, Role, SetIdentity, Step, View};
+use crate::engine::{Consensus, Destination, Founding, Origin, Role, SetIdentity, Step, View, Wait};
 use crate::files::Files;
 use crate::format::{DirectoryRecord, Past, Subject};
+use crate::node::{Action, Environment, NodeSettings};
 use crate::shared::{History, NodeState};
 use crate::start::Started;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
@@ -30,9 +30,9 @@ struct Write {
 
 /// The identity of a running replica.
 #[derive(Debug)]
-pub(super) struct IdentityState {
-    pub(super) machine: SetIdentity,
-    pub(super) generations: Generations,
+pub(crate) struct IdentityState {
+    pub(crate) machine: SetIdentity,
+    pub(crate) generations: Generations,
     /// The newest contents of the file.
     record: DirectoryRecord,
     files: Arc<Files>,
@@ -44,10 +44,10 @@ pub(super) struct IdentityState {
     /// The decree of the last checkpoint that the engine has ordered.
     saving: Option<Decree>,
     /// The hashes that the source of a checkpoint has stated.
-    pub(super) copying: Vec<(Decree, u64)>,
+    pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
     /// The file has to be written before the next message or record.
-    pub(super) is_urgent: bool,
+    pub(crate) is_urgent: bool,
     /// The setting `found_with_pipelining`.
     founds_with_pipelining: bool,
     /// When the file is written next for the progress of the others, and for anything else.
@@ -55,12 +55,12 @@ pub(super) struct IdentityState {
     retry_at: Instant,
 }
 
-pub(super) fn view(core: &impl Consensus) -> View {
+pub(crate) fn view(core: &impl Consensus) -> View {
     View { role: core.role(), promised: core.promised() }
 }
 
 impl IdentityState {
-    pub(super) fn new<J>(
+    pub(crate) fn new<J>(
         mut record: DirectoryRecord,
         (core, state): (&impl Consensus, &NodeState),
         Started { files, recovered, .. }: &Started<J>,
@@ -98,12 +98,12 @@ impl IdentityState {
     }
 
     /// When [`step`](Self::step) must run next, even without a message.
-    pub(super) fn deadline(&self, core: &impl Consensus) -> Option<Instant> {
+    pub(crate) fn deadline(&self, core: &impl Consensus) -> Option<Instant> {
         self.machine.deadline(view(core)).filter(|_| self.writing.is_none())
     }
 
     /// Whether nothing ties the directory to a set: it is empty, or has lost its identity [V7-45].
-    pub(super) fn is_adrift(&self, core: &impl Consensus) -> bool {
+    pub(crate) fn is_adrift(&self, core: &impl Consensus) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
         // What it has learned from a member without an identity does not show which set is its own.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
@@ -111,14 +111,26 @@ impl IdentityState {
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
+    /// Why a directory without an identity takes nothing from a set that has one [V7-45].
+    pub(crate) fn awaited(&self, core: &impl Consensus) -> Option<String> {
+        let (member, _) = self.machine.doubts().filter(|_| core.role() != Role::Inactive)?;
+        let has_other_list = core.waits_for() == Some(Wait::OtherMembers);
+        (!has_other_list).then(|| {
+            format!(
+                "its directory has no identity, and takes that of member {member} only when more than half of the other members have it \
+                 (see docs/RECOVERY.md#a-replica-waits-for-its-identity; as a last resort, `rsl vouch DIR` lets it take that identity)"
+            )
+        })
+    }
+
     /// An operator's word stands in for the majority that has to name the identity.
-    pub(super) fn vouch(&mut self, now: Instant, core: &impl Consensus, actions: &mut Vec<Action>) {
+    pub(crate) fn vouch(&mut self, now: Instant, core: &impl Consensus, actions: &mut Vec<Action>) {
         self.machine.doubts().into_iter().for_each(|(_, set)| self.adopt(now, set, core, actions));
         self.record.past.has_lost_identity = false;
     }
 
     /// The directory belongs to this set before it takes its first record.
-    pub(super) fn adopt(
+    pub(crate) fn adopt(
         &mut self,
         now: Instant,
         set: SetId,
@@ -133,12 +145,12 @@ impl IdentityState {
     }
 
     /// Whether the directory may leave its set for the one that this message comes from, because a script has cleaned it [V7-55].
-    pub(super) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
+    pub(crate) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
 
     /// The directory forgets its set, and joins this one.
-    pub(super) fn leave_for(
+    pub(crate) fn leave_for(
         &mut self,
         now: Instant,
         set: SetId,
@@ -154,7 +166,7 @@ impl IdentityState {
     }
 
     /// What a member has announced when it was last heard, in this run or an earlier one. Silence says nothing [V7-56].
-    pub(super) fn features_of(&self, member: MemberId) -> Option<u64> {
+    pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);
         }
@@ -172,12 +184,12 @@ impl IdentityState {
         }
     }
 
-    pub(super) const fn resumes_pipelining(&self) -> bool {
+    pub(crate) const fn resumes_pipelining(&self) -> bool {
         self.record.past.resumes_pipelining
     }
 
     /// Whether a directory in doubt may found a set, by its own past and by what its members have stated [V7-54].
-    pub(super) fn founding(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) -> Founding {
+    pub(crate) fn founding(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
             && (stated == Founding::ListsDiffer || self.machine.has_met_history())
@@ -201,7 +213,7 @@ impl IdentityState {
     }
 
     /// The configuration and the history, as they are now.
-    pub(super) fn statement(&self, core: &impl Consensus, history: &History) -> Statement {
+    pub(crate) fn statement(&self, core: &impl Consensus, history: &History) -> Statement {
         let (mut statement, past) = (Statement::default(), &self.record.past);
         statement.incarnation = self.machine.announcement().incarnation;
         statement.configuration = self.configuration.number;
@@ -218,7 +230,7 @@ impl IdentityState {
     }
 
     /// The header of a message that says nothing about votes.
-    pub(super) fn header(&self, core: &impl Consensus) -> Header {
+    pub(crate) fn header(&self, core: &impl Consensus) -> Header {
         Header::new(core.version(), self.record.identity.member, Decree::ZERO, 0, Ballot::EMPTY)
     }
 
@@ -236,7 +248,7 @@ impl IdentityState {
     }
 
     /// The file gets the hash of the history up to this decree before the checkpoint is published.
-    pub(super) fn prepare_save(&mut self, decree: Decree) {
+    pub(crate) fn prepare_save(&mut self, decree: Decree) {
         let is_unwritten = self.generations.is_unwritten(false);
         self.saving = Some(decree);
         self.publish();
@@ -244,7 +256,7 @@ impl IdentityState {
     }
 
     /// Records and announces what a turn of the engine has changed. That precedes all votes of the turn.
-    pub(super) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
+    pub(crate) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
         is_due.then(|| self.remember_releases());
         let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
         let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
@@ -283,7 +295,7 @@ impl IdentityState {
     }
 
     /// The engine works in this configuration from here on.
-    pub(super) fn enter(
+    pub(crate) fn enter(
         &mut self,
         core: &impl Consensus,
         configuration: &Configuration,
@@ -302,22 +314,22 @@ impl IdentityState {
     }
 
     /// The replica has stopped for a difference in these decrees, in this run or an earlier one.
-    pub(super) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
+    pub(crate) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
         Some((self.record.differs_in, self.record.differs?))
     }
 
-    pub(super) fn note_difference(&mut self, difference: Option<(Subject, (Decree, Decree))>) {
+    pub(crate) fn note_difference(&mut self, difference: Option<(Subject, (Decree, Decree))>) {
         let (subject, decrees) = difference.unzip();
         (self.record.differs_in, self.record.differs) = (subject.unwrap_or(Subject::Requests), decrees);
         self.write_first();
     }
 
     /// The next step of the agreement, or a write for the other members.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         now: Instant,
         core: &impl Consensus,
-        environment: &impl Environment,
+        environment: &dyn Environment,
     ) -> Option<Action> {
         if self.writing.is_some() {
             return None;
@@ -345,7 +357,7 @@ impl IdentityState {
     }
 
     /// Handles the end of a write beside the loop.
-    pub(super) fn stored(&mut self, now: Instant, is_durable: bool) {
+    pub(crate) fn stored(&mut self, now: Instant, is_durable: bool) {
         let claim = self.writing.take().and_then(|write| write.claim);
         if !is_durable {
             self.retry_at = now + RETRY;
@@ -360,7 +372,7 @@ impl IdentityState {
     }
 
     /// Gives the network the current identity and statement.
-    pub(super) fn announce(&mut self, core: &impl Consensus) -> Action {
+    pub(crate) fn announce(&mut self, core: &impl Consensus) -> Action {
         self.announced = (core.is_primary(), self.files.current_checkpoint());
         let statement = self.statement(core, &self.history.lock());
         self.machine.set_standing(self.generations.standing());

@@ -1,0 +1,187 @@
+//! The summaries with which a member repeats its statement, and what follows from the histories that the members state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::differences::{Decrees, Difference, Differences, Finding};
+use super::identity::IdentityState;
+use crate::engine::{Consensus, Destination, Event, Role};
+use crate::format::Subject;
+use crate::node::Action;
+use crate::node::context::Context;
+use crate::node::duties::Turn;
+use crate::node::peers::{Links, probe};
+use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
+use crate::wire::{Named, Summary};
+
+/// A summary is repeated after this time although nothing has changed, because it may have been lost.
+pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// Longer lists and addresses are no summaries of this release.
+pub(crate) const MAX_CHECKSUMS: usize = 256;
+const MAX_CLIENT_ADDRESS: usize = 4096;
+
+/// The last summary for one member.
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    /// The process that it was for.
+    incarnation: u64,
+    /// The last committed decree and the held one.
+    decrees: (Decree, Decree),
+    at: Instant,
+    /// Since when that process has sent none itself.
+    silent_since: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Summaries {
+    /// A member has answered, perhaps from a new process.
+    pub(crate) has_answer: bool,
+    /// A chosen decree that the log holds durably.
+    pub(crate) held: Decree,
+    sent: BTreeMap<MemberId, Sent>,
+    /// The members whose last summary has said that they may vote.
+    pub(crate) sound: BTreeSet<MemberId>,
+    pub(crate) differences: Differences,
+    /// A member that works with a majority of a later configuration has committed something else in these decrees.
+    pub(crate) refuted: Option<Decrees>,
+    /// The gravest difference in each subject, also those of the service.
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl Summaries {
+    pub(crate) fn note_sign_of(&mut self, now: Instant, member: MemberId) {
+        self.sent.entry(member).and_modify(|sent| sent.silent_since = now);
+    }
+
+    pub(crate) fn enter(&mut self, members: &MemberSet) {
+        self.sent.retain(|member, _| members.contains(*member));
+        self.sound.retain(|member| members.contains(*member));
+    }
+
+    /// How this replica differs from other members, unless a majority agrees with it [V7-47].
+    pub(crate) fn difference(&self) -> Option<String> {
+        self.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
+    }
+
+    /// Whether that is a difference in the requests.
+    pub(crate) fn has_other_history(&self) -> bool {
+        self.findings.iter().any(|finding| finding.subject == Subject::Requests && finding.is_unready())
+    }
+
+    pub(crate) fn take(&mut self, cx: &mut Context<impl Consensus>, member: MemberId, summary: Summary) {
+        let (own, mut addresses) = (cx.settings.engine.member, cx.state.client_addresses.lock());
+        addresses.retain(|known, _| *known != member && (*known == own || cx.members.contains(*known)));
+        // A copy, because the address would keep the whole receive buffer.
+        let address = summary.client_address.filter(|address| address.len() <= MAX_CLIENT_ADDRESS);
+        addresses.extend(address.map(|address| (member, address.to_vec().into())));
+        drop(addresses);
+        if summary.held > Decree::ZERO {
+            self.sound.insert(member)
+        } else {
+            self.sound.remove(&member)
+        };
+        if summary.wants_checkpoint > Decree::ZERO && cx.core.role() == Role::Secondary {
+            cx.events.push(Event::SaveCheckpoint(summary.wants_checkpoint));
+        }
+    }
+
+    /// Finds the decree that the next summaries name as held. `is_logged`: every record is durable.
+    pub(crate) fn update_held(&mut self, core: &impl Consensus, is_logged: bool) {
+        if core.must_relearn() {
+            self.held = Decree::ZERO;
+        } else if is_logged {
+            // The newest record does not count: a start drops a torn one.
+            self.held = core.passed().min(core.accepted().previous());
+        }
+    }
+
+    /// Sends a summary to each process that has had none. A periodic turn also sends one to all others for which there is news, and
+    /// probes the members that have not answered lately on an open connection.
+    pub(crate) fn send(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        (identity, links): (&IdentityState, &mut Links),
+        turn: Turn<'_>,
+        wants_checkpoint: Option<Decree>,
+        actions: &mut Vec<Action>,
+    ) {
+        let Turn { now, is_periodic, environment } = turn;
+        let history = cx.state.history.lock();
+        let decrees = (history.last(), self.held);
+        for link in environment.links() {
+            if is_periodic && link.unsent == 0 && links.needs_probe(now, link.member) {
+                links.expect_answer(now, link.member);
+                actions.push(probe(&cx.core, link.member));
+            }
+            let Some(incarnation) = links.summarized_process(link.member).filter(|_| link.connected) else {
+                continue;
+            };
+            let last = self.sent.get(&link.member).filter(|sent| sent.incarnation == incarnation);
+            let silent_since = last.map_or(now, |sent| sent.silent_since);
+            let is_urgent = wants_checkpoint.is_some() || self.differences.of(link.member).is_some();
+            let has_news =
+                |sent: &Sent| is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT_INTERVAL;
+            if last.is_some_and(|sent| !((is_periodic || wants_checkpoint.is_some()) && has_news(sent))) {
+                continue;
+            } else if now.since(silent_since) > 3 * REPEAT_INTERVAL {
+                cx.reports.tell_no_summaries(now, link.member);
+            }
+            let mut summary = Summary::default();
+            (summary.incarnation, summary.generation) =
+                (identity.machine.announcement().incarnation, identity.generations.own());
+            (summary.held, summary.statement) = (self.held, Some(identity.statement(&cx.core, &history)));
+            if identity.differs().is_none() {
+                summary.checksums = history.sample();
+            }
+            summary.wants_checkpoint = wants_checkpoint.unwrap_or_default();
+            summary.client_address = cx.settings.client_address.clone().filter(|address| !address.is_empty());
+            self.sent.insert(link.member, Sent { incarnation, decrees, at: now, silent_since });
+            actions.push(Action::Send(
+                Destination::Peer(link.member),
+                Named::Summary(identity.header(&cx.core), summary).into(),
+            ));
+        }
+    }
+
+    /// Adds the comparison of the histories to the `findings` of the service, says what differs, and stops a replica that differs from a majority.
+    pub(crate) fn judge(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        identity: &mut IdentityState,
+        now: Instant,
+        mut findings: Vec<Finding>,
+    ) {
+        let (Summaries { differences, refuted, .. }, members) = (&mut *self, &cx.members);
+        differences.compare(now, |decree| cx.state.history.lock().after(decree));
+        let judged = || differences.judge(now, cx.settings.engine.member, members);
+        let of_requests = refuted.map(Difference::Own).or_else(judged);
+        findings.extend(of_requests.map(|difference| Finding::of(Subject::Requests, difference)));
+        findings.sort_by_key(|finding| finding.subject);
+        let cause = |finding: &Finding| match finding.difference {
+            Difference::Own(decrees) if finding.stops => Some((finding.subject, decrees)),
+            _ => None,
+        };
+        if let Some((subject, decrees)) = identity.differs() {
+            // The answers still show where it began.
+            findings.retain(|finding| {
+                finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
+            });
+            if !findings.iter().any(|finding| finding.subject == subject) {
+                findings.insert(0, Finding::of(subject, Difference::Own(decrees)));
+            }
+        } else if findings.iter().any(|finding| matches!(finding.difference, Difference::Refuted(_))) {
+            if !cx.state.differs.swap(true, Ordering::Relaxed) {
+                RareBranch::Refuted.reached();
+                cx.events.insert(0, Event::Differs);
+            }
+        } else if let Some(cause) = findings.iter().find_map(cause) {
+            RareBranch::StoppedForDifference.reached();
+            identity.note_difference(Some(cause));
+            cx.state.differs.store(true, Ordering::Relaxed);
+            cx.events.insert(0, Event::Differs);
+        }
+        findings.iter().for_each(|finding| cx.reports.tell_difference(now, *finding));
+        self.findings = findings;
+    }
+}

@@ -1,0 +1,416 @@
+//! The parts that make a replica a member that the others can check, and the order in which they run.
+
+use std::mem;
+use std::net::SocketAddrV4;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::checks::{IdentityState, Refusals, Summaries};
+use super::context::Context;
+use super::duties::{Duties, Trouble, Turn};
+use super::file_watch::FileWatch;
+use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
+use super::service::Service;
+use super::wishes::Wishes;
+use super::{Action, NodeEvent, Order, ServiceStatus, Wish, readiness};
+use crate::engine::{
+    Answer, Apply, Consensus, Effect, Event, FetchKind, PeerLink, Question, Role, StopReason,
+};
+use crate::files::Schedule;
+use crate::format::{DirectoryRecord, Repair, Subject};
+use crate::start::Started;
+use crate::types::{Configuration, Decree, Instant, MemberId};
+use crate::wire::Message;
+use crate::wire::admin::{Findings, Wanted};
+
+/// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
+const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a replica that has lost its identity listens for its set before it may lead.
+const LISTENING_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(super) identity: IdentityState,
+    pub(super) refusals: Refusals,
+    pub(super) summaries: Summaries,
+    pub(super) links: Links,
+    pub(super) inviters: Inviters,
+    pub(super) service: Service,
+    pub(super) wishes: Wishes,
+    pipelining: PipeliningSwitch,
+    founding: Founding,
+    file_watch: FileWatch,
+    scrub: Option<Schedule>,
+    /// The reason for which the replica restarts at the end of this turn.
+    restart: Option<StopReason>,
+    /// What the engine was told last.
+    has_legacy_peers: bool,
+    awaits_identity: bool,
+}
+
+/// What is known of the other members. A macro borrows only these fields, so that another part can change meanwhile.
+macro_rules! peers {
+    ($member:expr) => {
+        Peers { identity: &$member.identity, links: &$member.links, summaries: &$member.summaries }
+    };
+}
+
+impl Member {
+    pub(super) fn new<J>(
+        record: DirectoryRecord,
+        cx: &mut Context<impl Consensus>,
+        started: &Started<J>,
+        random: &mut dyn FnMut() -> u64,
+        now: Instant,
+        actions: &mut Vec<Action>,
+    ) -> Member {
+        let mut identity =
+            IdentityState::new(record, (&cx.core, &cx.state), started, &cx.settings, random, now);
+        let takes_state = matches!(cx.state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
+        // The state of another member repairs every difference except one in the log.
+        if takes_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
+            identity.note_difference(None);
+        }
+        if identity.is_adrift(&cx.core) && !cx.core.must_relearn() && cx.abstains_until == now {
+            cx.abstains_until = now + LISTENING_TIME;
+        }
+        let differs = identity.differs().is_some() || cx.state.service.is_refuted();
+        cx.state.differs.store(differs, Ordering::Relaxed);
+        cx.events.extend(differs.then_some(Event::Differs));
+        actions.push(identity.announce(&cx.core));
+        started.is_vouched.then(|| FileWatch::take_vouch(cx));
+        Member {
+            identity,
+            refusals: Refusals::default(),
+            summaries: Summaries::default(),
+            links: Links::new(cx.settings.engine.election_delay),
+            inviters: Inviters::default(),
+            service: Service::new(started),
+            wishes: Wishes::default(),
+            pipelining: PipeliningSwitch::new(&cx.settings),
+            founding: Founding::default(),
+            file_watch: FileWatch::default(),
+            scrub: cx.settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
+            restart: None,
+            has_legacy_peers: false,
+            awaits_identity: false,
+        }
+    }
+
+    /// Tells the engine what holds for the whole turn, before its other events.
+    fn add_conditions(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        turn: Turn<'_>,
+        actions: &mut Vec<Action>,
+    ) {
+        let (Turn { now, environment, .. }, identity) = (turn, &mut self.identity);
+        if cx.marks.is_vouched {
+            identity.vouch(now, &cx.core, actions);
+            *cx.state.set_identity.lock() = identity.machine.settled();
+        }
+        identity.machine.set_adrift(identity.is_adrift(&cx.core));
+        if cx.core.must_relearn() {
+            cx.events.insert(0, Event::Founding(identity.founding(&cx.core, actions)));
+        }
+        if let Some(yes) = self.pipelining.may_begin(now, &cx.core, identity, environment) {
+            cx.events.insert(0, Event::MayPipeline(yes));
+        }
+        let awaits_identity = identity.machine.is_awaited();
+        if mem::replace(&mut self.awaits_identity, awaits_identity) != awaits_identity {
+            cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
+        }
+        let has_legacy_peers = environment.has_legacy_peers();
+        cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining());
+        if mem::replace(&mut self.has_legacy_peers, has_legacy_peers) != has_legacy_peers {
+            let interval = if has_legacy_peers { LEGACY_READ_INTERVAL } else { Duration::ZERO };
+            cx.events.insert(0, Event::ReadInterval(interval));
+        }
+    }
+
+    fn watch_wishes<C: Consensus>(&mut self, cx: &mut Context<C>, turn: Turn<'_>, actions: &mut Vec<Action>) {
+        if turn.is_periodic || self.wishes.deadline().is_some_and(|at| at <= turn.now) {
+            let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
+            let had_need = self.wishes.needs_checkpoint();
+            self.wishes.watch(cx, peers!(self), turn.now, is_ready, actions);
+            self.summaries.has_answer |= self.wishes.needs_checkpoint() && !had_need;
+        }
+    }
+
+    /// The engine works in this configuration from here on.
+    fn enter(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        now: Instant,
+        configuration: &Configuration,
+        actions: &mut Vec<Action>,
+    ) {
+        cx.members = configuration.members.clone();
+        self.identity.enter(&cx.core, configuration, actions);
+        self.summaries.enter(&configuration.members);
+        self.wishes.enter(now, &configuration.members);
+        self.service.note_news();
+        self.links.enter(configuration, cx.settings.engine.member);
+        self.links.agree_on_limit(cx, now);
+    }
+
+    /// Adds to a request for votes or a checkpoint what lets the source check it, or continue an earlier copy.
+    fn prepare_fetch(
+        &mut self,
+        cx: &Context<impl Consensus>,
+        from: &mut SocketAddrV4,
+        request: &mut Message,
+        kind: &mut FetchKind,
+    ) {
+        match request {
+            Message::FetchVotes(header) => {
+                header.checksum = cx.state.fingerprint();
+                if header.checksum != 0 {
+                    header.payload = cx.state.history.lock().proof(header.decree);
+                }
+            }
+            Message::FetchCheckpoint(header) => {
+                if let FetchKind::Checkpoint { decree, size, .. } = kind {
+                    // A primary copies only to have a checkpoint.
+                    let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
+                    (*from, *size) = cx.files.resume(header, *from, *size, after);
+                    *decree = header.decree;
+                }
+                header.checksum = cx.state.fingerprint();
+                self.identity.copying = self.summaries.differences.reaching(header.decree);
+            }
+            _ => {}
+        }
+    }
+
+    /// The answer to the question whether this replica may lead, if that is not for the application to say.
+    fn own_answer(&self, cx: &Context<impl Consensus>, now: Instant) -> Option<Answer> {
+        // A replica without its identity would give the set a new one, and it has lost the record of its list too [V7-45].
+        let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
+        if is_adrift || now < cx.abstains_until {
+            return Some(Answer::MayLead(None));
+        }
+        let cookie = || self.service.agreed_skip(cx).map(|_| Bytes::new());
+        cx.state.progress.lacks_state().then(|| Answer::MayLead(cookie()))
+    }
+}
+
+impl<C: Consensus> Duties<C> for Member {
+    fn take(&mut self, cx: &mut Context<C>, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
+        match event {
+            NodeEvent::Packet(from, message, announcement) => {
+                self.receive(cx, now, from, message, announcement.as_deref(), actions)
+            }
+            NodeEvent::Engine(event) => {
+                if let Event::Traffic(member) = event {
+                    self.links.note_traffic(now, member);
+                } else if super::turn::checkpoint_in(&event).is_some_and(|decree| decree > cx.core.passed()) {
+                    // A copy may skip a change of the members.
+                    self.summaries.differences.enter(&cx.members);
+                }
+                cx.events.push(event);
+            }
+            NodeEvent::Looked(sight) => {
+                if self.file_watch.take_sight(cx, now, sight, actions) {
+                    self.service.forget_written_repairs();
+                }
+            }
+            NodeEvent::Reset(member) => self.links.ended(now, member),
+            NodeEvent::IdentityStored(written) => {
+                let written = written.inspect_err(|error| cx.reports.tell_unwritten_identity(now, error));
+                self.identity.stored(now, written.is_ok());
+                *cx.state.set_identity.lock() = self.identity.machine.settled();
+                actions.push(self.identity.announce(&cx.core));
+            }
+            NodeEvent::Resolved(member, port) => self.identity.machine.moved(member, port),
+            NodeEvent::Written(_) => unreachable!("the node itself follows the log"),
+        }
+    }
+
+    fn note_held(&mut self, decree: Decree) {
+        self.summaries.held = decree;
+    }
+
+    fn deadline(&self, cx: &Context<C>, is_idle: bool) -> Option<Instant> {
+        // A member without a timer would never notice that its application hangs, or that its files are gone.
+        let periodic = is_idle.then(|| cx.absences.check_at());
+        [periodic, self.links.deadline(), self.identity.deadline(&cx.core), self.wishes.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn begin_turn(&mut self, cx: &mut Context<C>, turn: Turn<'_>, actions: &mut Vec<Action>) {
+        self.restart = self.service.watch(cx, peers!(self), turn, actions);
+        self.add_conditions(cx, turn, actions);
+        self.links.watch(cx, turn, actions);
+        self.watch_wishes(cx, turn, actions);
+    }
+
+    fn before_engine(&mut self, cx: &Context<C>) {
+        for event in &cx.events {
+            match event {
+                Event::Links(links) => self.identity.machine.locate(links),
+                Event::Command(command) => self.wishes.note_change(cx, command),
+                _ => {}
+            }
+        }
+    }
+
+    /// An application that waits for a skip has no state to decide with, and its thread is busy with the search for one.
+    fn accepts_messages(&self) -> bool {
+        self.service.counts_without_state()
+    }
+
+    fn shown_role(&self, cx: &Context<C>) -> Role {
+        let progress = &cx.state.progress;
+        match cx.core.role() {
+            // The application knows nothing of a term in which only a skip is committed [V7-52].
+            Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
+            // The primary outbids a promise, which the application does not notice [V7-42].
+            Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,
+            role => role,
+        }
+    }
+
+    fn after_engine(&mut self, cx: &Context<C>, is_periodic: bool, actions: &mut Vec<Action>) {
+        self.identity.follow(&cx.core, is_periodic, actions);
+    }
+
+    fn end_turn(
+        &mut self,
+        cx: &mut Context<C>,
+        turn: Turn<'_>,
+        is_logged: bool,
+        actions: &mut Vec<Action>,
+    ) -> Option<StopReason> {
+        let now = turn.now;
+        actions.extend(self.identity.step(now, &cx.core, turn.environment));
+        if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
+            actions.push(Action::Scrub);
+        }
+        self.file_watch.watch(cx, &self.identity, turn, actions);
+        if turn.is_periodic {
+            self.refusals.forget_told();
+            let of_service = self.service.compare(cx, now);
+            self.summaries.judge(cx, &mut self.identity, now, of_service);
+            Founding::report_stranded(cx, &self.identity, now);
+        }
+        self.founding.watch(cx, &self.identity, now);
+        if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
+            self.summaries.update_held(&cx.core, is_logged);
+            let for_repair = self.file_watch.is_repairing().then(|| cx.core.status().copy_at).flatten();
+            let wants_checkpoint = for_repair.or(self.wishes.needs_checkpoint().then_some(Decree(1)));
+            self.summaries.send(cx, (&self.identity, &mut self.links), turn, wants_checkpoint, actions);
+        }
+        self.restart.take()
+    }
+
+    fn review(
+        &mut self,
+        cx: &mut Context<C>,
+        now: Instant,
+        mut effect: Effect,
+        actions: &mut Vec<Action>,
+    ) -> Option<Effect> {
+        match &mut effect {
+            Effect::Send { message, .. } if self.refusals.withholds(now, message) => return None,
+            Effect::Send { to, message, .. } => self.links.sent(now, *to, message),
+            Effect::Peers(configuration) => self.enter(cx, now, configuration, actions),
+            Effect::Ask { question, ask: Question::CanBecomePrimary } => {
+                if let Some(answer) = self.own_answer(cx, now) {
+                    cx.events.push(Event::Answered { question: *question, answer });
+                    return None;
+                }
+            }
+            Effect::Apply(apply) => {
+                if self.service.leads_without_state(cx, apply) {
+                    return None;
+                } else if let Apply::Execute { vote, .. } = apply {
+                    self.service.read_ahead(cx, vote);
+                    vote.reconfiguration()
+                        .iter()
+                        .for_each(|members| self.summaries.differences.enter(members));
+                } else if let Apply::Save(request) = apply {
+                    self.identity.prepare_save(request.at);
+                }
+            }
+            Effect::Fetch { from, request, kind, .. } => self.prepare_fetch(cx, from, request, kind),
+            _ => {}
+        }
+        Some(effect)
+    }
+
+    fn before_execution(&mut self, cx: &Context<C>, actions: &mut Vec<Action>) {
+        self.service.hold_execution(cx, actions);
+    }
+
+    fn take_identity_mark(&mut self) -> bool {
+        mem::take(&mut self.identity.is_urgent)
+    }
+
+    fn answers_while_paused(&self) -> bool {
+        false
+    }
+
+    fn trouble(&self, cx: &Context<C>) -> Trouble {
+        let difference = self.summaries.difference();
+        Trouble {
+            reported: difference
+                .clone()
+                .or_else(|| self.file_watch.problem())
+                .or_else(|| self.service.awaited_repair(cx)),
+            difference,
+            has_other_history: self.summaries.has_other_history(),
+            has_lost_files: self.file_watch.has_lost(),
+            awaited_identity: self.identity.awaited(&cx.core),
+            awaited_confirmation: self.service.awaited_confirmation(cx),
+        }
+    }
+
+    fn features_of(&self, member: MemberId) -> Option<u64> {
+        self.identity.features_of(member)
+    }
+
+    fn is_source(&self, member: MemberId) -> bool {
+        self.identity.machine.is_known(member)
+    }
+
+    fn state_sources(&mut self, cx: &Context<C>, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
+        // An earlier release gives its state to anybody, and the address of a silent member may belong to another set by now.
+        links.retain(|link| self.identity.machine.is_of_this_set(link.member));
+        if let Some(Repair::TakeState(source)) = cx.state.service.repairs.lock().pending
+            && cx.members.contains(source)
+        {
+            links.retain(|link| link.member == source);
+            return Vec::new();
+        }
+        self.inviters.take().collect()
+    }
+
+    fn add_findings(&self, cx: &Context<C>, now: Instant, findings: &mut Findings) {
+        self.service.add_findings(cx, peers!(self), now, findings);
+    }
+
+    fn service_status(&self, cx: &Context<C>, now: Instant) -> Option<ServiceStatus> {
+        self.service.status(cx, peers!(self), now)
+    }
+
+    fn take_order(&mut self, cx: &mut Context<C>, now: Instant, order: Order) -> Result<(), String> {
+        self.service.take_order(cx, peers!(self), now, order)
+    }
+
+    fn take_wish(&mut self, now: Instant, wish: Wish) {
+        self.wishes.add(now, wish);
+    }
+
+    fn has_open_wishes(&self) -> bool {
+        self.wishes.are_open()
+    }
+
+    fn wanted(&self, cx: &Context<C>, now: Instant) -> Wanted {
+        self.wishes.wanted(cx, peers!(self), now)
+    }
+}
