@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{ByteSize, Config, Setting};
-use crate::engine::Settings;
+use crate::engine::{Parameters, Settings};
 use crate::types::{Node, ProtocolVersion};
 use crate::wire::{PACKET_HEADER_SIZE, packet_limit};
 
@@ -133,34 +133,53 @@ impl Config {
         }
     }
 
-    /// The settings of the engine.
+    /// The parameters of the engine.
+    #[must_use]
+    pub fn parameters(&self, node: &Node, version: ProtocolVersion) -> Parameters {
+        let mut engine = self.legacy_parameters(node, version);
+        engine.majority_timeout = self.majority_timeout;
+        engine.steps_down_in_place = self.step_down_in_place;
+        // Retention keeps as many files on the disk anyway.
+        engine.spare_logs = u64::from(self.max_logs).saturating_mul(self.max_log_len.as_bytes());
+        engine.prefers_to_lead = self.preferred_primary == Some(node.id);
+        engine.spreads_primaries = self.spread_primaries && self.preferred_primary.is_none();
+        engine.fast_failover = self.fast_failover;
+        engine.watches_execution = self.watch_execution;
+        engine.waits_for_all_founders = self.wait_for_all_founders;
+        engine.read_lease = self.read_lease;
+        engine.saves_in_turn = self.save_in_turn;
+        engine
+    }
+
+    /// The part of them that drivers of earlier releases take.
     #[must_use]
     pub const fn settings(&self, node: &Node, version: ProtocolVersion) -> Settings {
-        Settings {
-            member: node.id,
-            learn_port: node.effective_learn_port(),
-            version,
-            new_leader_grace_period: self.new_leader_grace_period,
-            heartbeat_interval: self.heartbeat_interval_in_use(),
-            election_delay: self.election_delay,
-            election_randomize_percent: self.election_randomize_percent,
-            max_election_randomize: self.max_election_randomize,
-            initialize_retry_interval: self.initialize_retry_interval,
-            prepare_retry_interval: self.prepare_retry_interval,
-            vote_retry_interval: self.vote_retry_interval,
-            receive_timeout: self.receive_timeout,
-            vote_max_outstanding_interval: self.vote_max_outstanding_interval,
-            checkpoint_query_interval: self.checkpoint_query_interval,
-            join_messages_interval: self.join_messages_interval,
-            max_checkpoint_interval: self.max_checkpoint_interval,
-            max_log_len: self.max_log_len.as_bytes(),
-            log_len_randomize_percent: self.log_len_randomize_percent,
-            max_cache_len: self.max_cache_len.as_bytes(),
-            max_vote_len: self.max_vote_len(),
-            promote_while_catching_up: self.promote_while_catching_up,
-            remote_bootstrap: self.remote_bootstrap,
-            use_global_accept_flag: self.use_global_accept_flag,
-        }
+        Settings::of(&self.legacy_parameters(node, version))
+    }
+
+    const fn legacy_parameters(&self, node: &Node, version: ProtocolVersion) -> Parameters {
+        let mut engine = Parameters::new(node.id, node.effective_learn_port(), version);
+        engine.new_leader_grace_period = self.new_leader_grace_period;
+        engine.heartbeat_interval = self.heartbeat_interval_in_use();
+        engine.election_delay = self.election_delay;
+        engine.election_randomize_percent = self.election_randomize_percent;
+        engine.max_election_randomize = self.max_election_randomize;
+        engine.initialize_retry_interval = self.initialize_retry_interval;
+        engine.prepare_retry_interval = self.prepare_retry_interval;
+        engine.vote_retry_interval = self.vote_retry_interval;
+        engine.receive_timeout = self.receive_timeout;
+        engine.vote_max_outstanding_interval = self.vote_max_outstanding_interval;
+        engine.checkpoint_query_interval = self.checkpoint_query_interval;
+        engine.join_messages_interval = self.join_messages_interval;
+        engine.max_checkpoint_interval = self.max_checkpoint_interval;
+        engine.max_log_len = self.max_log_len.as_bytes();
+        engine.log_len_randomize_percent = self.log_len_randomize_percent;
+        engine.max_cache_len = self.max_cache_len.as_bytes();
+        engine.max_vote_len = self.max_vote_len();
+        engine.promote_while_catching_up = self.promote_while_catching_up;
+        engine.remote_bootstrap = self.remote_bootstrap;
+        engine.use_global_accept_flag = self.use_global_accept_flag;
+        engine
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! A row has a description, the name, the type, and the default of ported services. It may continue with the default of `new`
 //! services, the limits (`in`), the `legacy` name, another name that is `also` known, and the [`Group`] of the manual that it stands
-//! `under`. Then use `config.NAME` where the setting matters, and run `rsl settings > docs/SETTINGS.md`. C, C++, C#, flags and
-//! environment variables need no change.
+//! `under`. Then use `config.NAME` where the setting matters, and run `rsl settings > docs/SETTINGS.md`. The engine gets its values
+//! from [`Config::parameters`]. C, C++, C#, flags and environment variables need no change.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -259,7 +259,9 @@ impl LogIndex {
     pub(super) fn commit(&self, votes: &[(Decree, u64)], end: u64) {
         let mut files = self.write();
         let log = files.back_mut().expect("the file that is written is in the index");
+        assert!(end >= log.end, "durable records are never taken back: {}.log", log.name);
         for &(decree, offset) in votes {
+            assert!((log.end..end).contains(&offset), "a vote lies among the new records: {decree}");
             log.cut(decree.next());
             assert!(log.note(decree, offset), "the log has no gaps: {decree} in {}.log", log.name);
         }

@@ -9,7 +9,7 @@ use super::journal::{Journal, JournaledLog};
 use super::log_index::{IndexedLog, LogIndex};
 use super::parts::{Parts, UNCACHED, pieces};
 use super::preallocation::Preallocation;
-use crate::format::{FileName, JournalKey, Record};
+use crate::format::{FileName, JournalKey, PAGE, Record};
 use crate::types::Decree;
 
 /// Writing the log failed. The replica must stop [STOR-21] [PROTO-30].
@@ -349,6 +349,7 @@ impl LogWriter {
         };
         let start = if created.is_some() { 0 } else { self.end };
         let end = start + batch.bytes.len() as u64;
+        assert!((end - start).is_multiple_of(PAGE), "records fill whole pages [STOR-10]");
         let file = created.as_ref().map_or(&self.file, |(_, file)| file);
         self.preallocation.reserve(&**file, start, end)?;
         let sync_after = |written: std::io::Result<()>| {

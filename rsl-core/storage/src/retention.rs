@@ -46,6 +46,12 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
         let covered = logs.windows(2).take(surplus).take_while(|pair| pair[1] <= oldest.next());
         names.extend(covered.map(|pair| FileName::Log(pair[0])));
     }
+    let newest =
+        [checkpoints.last().copied().map(FileName::Checkpoint), logs.last().copied().map(FileName::Log)];
+    assert!(
+        !newest.iter().flatten().any(|name| names.contains(name)),
+        "a start needs the newest files [STOR-55]"
+    );
     names
 }
 

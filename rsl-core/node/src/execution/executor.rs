@@ -87,6 +87,7 @@ impl Executor<'_> {
         if state.failure().is_some() {
             return;
         }
+        assert_eq!(state.progress.executed(), decree, "one decree is executed at a time");
         state.progress.set_finished(decree);
         self.host.finished(vote);
         state.finish(decree);

@@ -106,6 +106,8 @@ pub struct ExecutionOrder {
     /// The size of the votes in `jobs`. If it exceeds the limit, further votes stay on disk [PROTO-134].
     bytes: u64,
     limit: u64,
+    /// The last decree that was queued. Invariant: it never falls.
+    newest: Decree,
     /// Checkpoints to save. Each is saved directly after its decree, before other jobs.
     saves: Vec<SaveRequest>,
     /// A snapshot is being written. The next save waits, so that the engine gets the results in order.
@@ -156,6 +158,8 @@ impl ExecutionOrder {
         for apply in work {
             match apply {
                 Apply::Execute { vote, tokens, change } => {
+                    assert!(vote.decree() >= self.newest, "decrees are queued in order [PROTO-138]");
+                    self.newest = vote.decree();
                     state.progress.add_pending(1);
                     // A vote that is not in the log yet is in memory anyway.
                     let limit = if state.progress.is_logged(vote.decree()) { self.limit } else { u64::MAX };
@@ -219,9 +223,16 @@ impl ExecutionOrder {
             return Due::Nothing;
         }
         let due = self.decide(state);
+        self.check_invariants();
         self.performer =
             if matches!(due, Due::Nothing) { Performer::Nobody } else { Performer::ExecutionThread };
         due
+    }
+
+    fn check_invariants(&self) {
+        assert!(self.delivered <= self.reached, "a notification is delivered only when it is due");
+        assert!(self.reached <= self.queued, "only queued notifications become due");
+        assert!(self.bytes == 0 || !self.jobs.is_empty(), "only queued votes count against the limit");
     }
 
     /// Gives the loop the next step, if that only executes requests on a state in memory, and the execution thread is idle.
@@ -345,6 +356,7 @@ impl ExecutionOrder {
 
     /// The application has got the notifications up to this number.
     pub const fn delivered(&mut self, last: u64) {
+        assert!(last >= self.delivered, "notifications are delivered in order");
         self.delivered = last;
     }
 
@@ -456,6 +468,7 @@ impl ExecutionOrder {
     /// Makes all notifications due, and drops the jobs that nobody will do.
     fn reach_all(&mut self) {
         self.jobs.retain(|job| matches!(job, Job::Notify(_)));
+        self.bytes = 0;
         self.reach();
     }
 

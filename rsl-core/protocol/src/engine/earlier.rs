@@ -1,4 +1,6 @@
 //! The types and methods that drivers of earlier releases use, as adapters to [`Engine::open`] and [`Engine::handle`].
+//!
+//! They are frozen: a new parameter or event changes nothing here, and our own start does not pass through them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,14 +112,25 @@ pub enum Notice<'a> {
 macro_rules! same_fields {
     (Settings: $($setting:ident)*; Options: $($option:ident)*) => {
         fn join(settings: Settings, options: &Options) -> Parameters {
-            Parameters { $($setting: settings.$setting,)* $($option: options.$option,)* }
+            let mut parameters = Parameters::new(settings.member, settings.learn_port, settings.version);
+            $(parameters.$setting = settings.$setting;)*
+            $(parameters.$option = options.$option;)*
+            parameters
+        }
+
+        impl Settings {
+            /// The part of the parameters that earlier releases know by this name.
+            #[must_use]
+            pub const fn of(parameters: &Parameters) -> Settings {
+                Settings { $($setting: parameters.$setting,)* }
+            }
         }
 
         /// The arguments for a core of an earlier release.
         pub(super) fn split(parameters: Parameters, restart: Restart) -> (Settings, Recovered, Options) {
             let Restart { recovered, votes, progress, lacks_state } = restart;
             let options = Options { votes, progress, lacks_state, $($option: parameters.$option,)* };
-            (Settings { $($setting: parameters.$setting,)* }, recovered, options)
+            (Settings::of(&parameters), recovered, options)
         }
     };
 }
@@ -165,10 +178,8 @@ macro_rules! same_variants {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
-                Event::Reset(_) | Event::VoteLimit(_) | Event::HeartbeatInterval(_) => {}
-                Event::SourceSilent(_) | Event::ServesFrom(_) => {}
-                Event::AwaitsIdentity(_) | Event::Outdated(_) | Event::Founding(_) | Event::Differs => {}
-                Event::OtherSet | Event::CountsWithoutState => {}
+                // Such a core knows no later event.
+                _ => {}
             }
             None
         }

@@ -85,6 +85,48 @@ pub struct Parameters {
 }
 
 impl Parameters {
+    /// Those of a ported service that sets nothing.
+    #[must_use]
+    pub const fn new(member: MemberId, learn_port: u16, version: ProtocolVersion) -> Parameters {
+        Parameters {
+            member,
+            learn_port,
+            version,
+            new_leader_grace_period: Duration::from_secs(15),
+            heartbeat_interval: Duration::from_secs(2),
+            election_delay: Duration::from_secs(10),
+            election_randomize_percent: 10,
+            max_election_randomize: Duration::from_secs(1),
+            initialize_retry_interval: Duration::from_secs(1),
+            prepare_retry_interval: Duration::from_secs(1),
+            vote_retry_interval: Duration::from_secs(3),
+            receive_timeout: Duration::from_secs(5),
+            vote_max_outstanding_interval: Duration::from_secs(480),
+            checkpoint_query_interval: Duration::from_secs(5),
+            join_messages_interval: Duration::from_secs(1),
+            max_checkpoint_interval: Duration::ZERO,
+            max_log_len: 100 << 20,
+            log_len_randomize_percent: 20,
+            max_cache_len: 50 << 20,
+            max_vote_len: 100 << 20,
+            promote_while_catching_up: false,
+            remote_bootstrap: true,
+            use_global_accept_flag: false,
+            majority_timeout: None,
+            steps_down_in_place: false,
+            window: Window::DEFAULT,
+            spare_logs: 0,
+            prefers_to_lead: false,
+            spreads_primaries: false,
+            fast_failover: false,
+            watches_execution: false,
+            read_lease: None,
+            saves_in_turn: false,
+            stores_state: false,
+            waits_for_all_founders: false,
+        }
+    }
+
     /// A checkpoint of a state on disk is quick, so it needs no turn.
     pub(super) const fn takes_turns_to_save(&self) -> bool {
         self.saves_in_turn && !self.stores_state

@@ -28,9 +28,13 @@ pub struct Window {
     pub bytes: u64,
 }
 
+impl Window {
+    pub(super) const DEFAULT: Window = Window { votes: 1024, bytes: 8 << 20 };
+}
+
 impl Default for Window {
     fn default() -> Window {
-        Window { votes: 1024, bytes: 8 << 20 }
+        Window::DEFAULT
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::errors::StartError;
 use super::threads::{Home, spawn};
-use crate::engine::{Command, Consensus, Engine, Event, Parameters, StopReason};
+use crate::engine::{Command, Consensus, Engine, Event, StopReason};
 use crate::limits;
 use crate::net::{NetSettings, PacketService};
 use crate::node::start::{Start, Started};
@@ -177,20 +177,8 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
 
 fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
     let config = &setup.config;
-    let mut engine = Parameters::from(config.settings(&setup.node, setup.version));
-    engine.majority_timeout = config.majority_timeout;
-    engine.steps_down_in_place = config.step_down_in_place;
-    // Retention keeps as many files on the disk anyway.
-    engine.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
-    engine.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
-    engine.spreads_primaries = config.spread_primaries && config.preferred_primary.is_none();
-    engine.fast_failover = config.fast_failover;
-    engine.watches_execution = config.watch_execution;
-    engine.waits_for_all_founders = config.wait_for_all_founders;
-    engine.read_lease = config.read_lease;
-    engine.saves_in_turn = config.save_in_turn;
     NodeSettings {
-        engine,
+        engine: config.parameters(&setup.node, setup.version),
         pipelining: config.pipelining,
         found_with_pipelining: config.found_with_pipelining,
         accept_all_messages: config.accept_all_messages,

@@ -17,7 +17,7 @@ use crate::engine::window::{Newest, Place};
 use crate::engine::{
     AbortReason, Answer, AppendSeq, Apply, BootstrapResult, ChangeToken, Command, ConnectionId, Destination,
     Direction, Effect, Engine, Event, FetchId, FetchKind, FetchOutcome, LogFileInfo, Origin, Outbox, Output,
-    Parameters, PeerLink, Prng, Question, Recovered, Report, Request, RequestToken, StopReason, Window,
+    Parameters, PeerLink, Prng, Question, Recovered, Report, Request, RequestToken, StopReason,
 };
 use crate::format::Record;
 use crate::types::{
@@ -59,41 +59,10 @@ pub(super) fn configuration(numbers: impl IntoIterator<Item = u64>) -> Configura
 
 pub(super) fn settings(member: u64) -> Parameters {
     Parameters {
-        waits_for_all_founders: false,
-        member: id(member),
-        learn_port: 20001,
-        version: ProtocolVersion::V6,
-        new_leader_grace_period: Duration::from_secs(15),
-        heartbeat_interval: Duration::from_secs(2),
-        election_delay: Duration::from_secs(10),
-        election_randomize_percent: 10,
-        max_election_randomize: Duration::from_secs(1),
-        initialize_retry_interval: Duration::from_secs(1),
-        prepare_retry_interval: Duration::from_secs(1),
-        vote_retry_interval: Duration::from_secs(3),
-        receive_timeout: Duration::from_secs(5),
-        vote_max_outstanding_interval: Duration::from_secs(480),
-        checkpoint_query_interval: Duration::from_secs(5),
-        join_messages_interval: Duration::from_secs(1),
-        max_checkpoint_interval: Duration::ZERO,
         max_log_len: 1 << 20,
         log_len_randomize_percent: 0,
-        max_cache_len: 50 << 20,
-        max_vote_len: 100 << 20,
-        promote_while_catching_up: false,
-        remote_bootstrap: true,
         use_global_accept_flag: true,
-        majority_timeout: None,
-        steps_down_in_place: false,
-        window: Window::default(),
-        spare_logs: 0,
-        prefers_to_lead: false,
-        spreads_primaries: false,
-        fast_failover: false,
-        read_lease: None,
-        saves_in_turn: false,
-        stores_state: false,
-        watches_execution: false,
+        ..Parameters::new(id(member), 20001, ProtocolVersion::V6)
     }
 }
 
