@@ -4,10 +4,13 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::{
-    admin, bench, check_upgrade, conformance, convert, decode, demo, help, inspect, monitor, output, recover,
-    replica, settings, status, upgrade, verify, vouch,
+use crate::common::output;
+use crate::hosts::replica;
+use crate::rehearsal::{conformance, demo, upgrade};
+use crate::tool::{
+    admin, check_upgrade, convert, decode, inspect, monitor, recover, settings, status, verify, vouch,
 };
+use crate::{bench, help};
 
 /// The operators' toolbox of the Replicated State Library.
 #[derive(Debug, Parser)]

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Command;
 
-use crate::output;
+use crate::common::output;
 
 /// The commands by who needs them.
 const GROUPS: [(&str, &[&str]); 6] = [

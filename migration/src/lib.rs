@@ -1,37 +1,28 @@
-//! The program `rsl`, the operators' toolbox. The public modules are those that tests also use: file inspection, and the driver that
-//! runs replica hosts as processes and checks their results.
+//! The program `rsl`. The public modules are those that tests also use: file inspection, and the driver that runs replica hosts as
+//! processes and checks their results.
+//!
+//! | folder | job |
+//! |---|---|
+//! | `common` | input, output, and formats that several commands read |
+//! | `tool` | the operator's commands |
+//! | `hosts` | replicas as test programs, and their driver |
+//! | `rehearsal` | `rsl upgrade`, `rsl conformance` and `rsl demo` |
+//! | `bench` | `rsl bench` |
+//!
+//! Each folder uses only those above it.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads; see `output`.
 
-mod admin;
-mod ask;
 mod bench;
-pub mod check_upgrade;
 mod cli;
-mod client;
-mod conformance;
-pub mod convert;
-mod decode;
-mod demo;
-pub mod exec_log;
-mod fields;
+mod common;
 mod help;
-pub mod host;
-pub mod host_state;
-pub mod inspect;
-mod monitor;
-pub mod output;
-pub mod random_requests;
-pub mod recover;
-pub mod replica;
-mod settings;
-pub mod signals;
-mod status;
-pub mod text_input;
-pub mod tls;
-mod upgrade;
-pub mod verify;
-pub mod vouch;
+mod hosts;
+mod rehearsal;
+mod tool;
 
 pub use cli::main;
+pub use common::{host_state, output, signals, text_input, tls};
+pub use hosts::{exec_log, host, random_requests, replica};
+pub use tool::{check_upgrade, convert, inspect, recover, verify, vouch};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::host::{Cluster, Control, HostError};
+use crate::hosts::host::{Cluster, Control, HostError};
 
 /// How long the checkpoint may take.
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -106,7 +106,7 @@ struct Watch {
 impl Watch {
     fn new(cluster: &Cluster) -> Result<Watch, HostError> {
         let controls = cluster.hosts().iter().map(|host| host.control(ANSWER)).collect::<Result<_, _>>()?;
-        let pids = cluster.hosts().iter().map(crate::host::Host::pid).collect();
+        let pids = cluster.hosts().iter().map(crate::hosts::host::Host::pid).collect();
         Ok(Watch { controls, pids })
     }
 

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use checkpoint::{Checkpoint, Piece};
 use measure::{Measured, Sample, Setting};
 
-use crate::host::{Cluster, HostError, HostSettings, Member, Network, Template, ports};
-use crate::output;
-use crate::text_input::values::{milliseconds, seconds};
-use crate::tls::make_certificate;
+use crate::common::output;
+use crate::common::text_input::values::{milliseconds, seconds};
+use crate::common::tls::make_certificate;
+use crate::hosts::host::{Cluster, HostError, HostSettings, Member, Network, Template, ports};
 pub(crate) use raw::RawArgs;
 
 /// Measure throughput and latency of replica processes on this machine, and of the bare disk for comparison.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rsl_core::storage::{Disk, OpenMode, OsDisk, Preallocation};
 use serde_json::{Value, json};
 
-use crate::output;
+use crate::common::output;
 
 /// Append records to a file with a sync after each: the reference of `rsl bench`.
 #[derive(Debug, clap::Args)]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::checkpoint::{Checkpoint, Piece};
 use super::measure::{Measured, Sample};
-use crate::output;
+use crate::common::output;
 
 /// Prints all measurements.
 pub(crate) fn print(results: &[Measured], as_json: bool) {

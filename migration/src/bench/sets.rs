@@ -17,7 +17,7 @@ use rsl_core::types::{MemberSet, Node, ProtocolVersion};
 use serde_json::json;
 
 use super::Args;
-use crate::output;
+use crate::common::output;
 
 type Failure = Box<dyn std::error::Error>;
 

@@ -1,0 +1,164 @@
+//! TLS for the tools: the options that all of them share, and certificates for rehearsals.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, FromArgMatches, value_parser};
+use rcgen::{CertificateParams, DnType, KeyPair};
+use rsl_core::net::tls::Thumbprint;
+use rsl_core::replica::{CertificateSource, Tls};
+use rsl_core::settings::{ALL, Setting, configure_tls, unknown_variables};
+
+use crate::common::output;
+
+/// How connections to replicas are protected: a flag for each setting for TLS, in the order of the command line.
+#[derive(Clone, Debug, Default)]
+pub struct TlsArgs(Vec<(String, OsString)>);
+
+fn settings() -> impl Iterator<Item = &'static Setting> {
+    ALL.iter().filter(|setting| setting.is_for_tls())
+}
+
+fn flag(setting: &Setting) -> String {
+    setting.name.replace('_', "-")
+}
+
+/// The environment variables for TLS that have a value.
+fn variables() -> Vec<(String, OsString)> {
+    let read =
+        |name: String| std::env::var_os(&name).filter(|value| !value.is_empty()).map(|value| (name, value));
+    settings().map(Setting::variable).filter_map(read).collect()
+}
+
+impl TlsArgs {
+    /// Sets TLS up for this process from the flags alone, as the host contract wants it.
+    ///
+    /// # Errors
+    /// When a value is malformed, or no certificate fits.
+    pub fn apply(&self) -> Result<(), String> {
+        if self.0.is_empty() {
+            for (name, _) in variables() {
+                output::print_error(format_args!(
+                    "warning: {name} is ignored and TLS is off, because this command takes its settings from flags alone"
+                ));
+            }
+        }
+        self.apply_after(Vec::new())
+    }
+
+    /// Like [`apply`](Self::apply), but a setting without a flag comes from its environment variable. So the tool works without
+    /// flags in the environment of a service.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn apply_with_environment(&self) -> Result<(), String> {
+        self.apply_after(variables())
+    }
+
+    fn apply_after(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
+        unknown_variables()
+            .iter()
+            .for_each(|warning| output::print_error(format_args!("warning: {warning}")));
+        // A script whose variable is not set must not get plain text.
+        if let Some((flag, _)) = self.0.iter().find(|(_, value)| value.to_string_lossy().trim().is_empty()) {
+            return Err(format!("{flag} is empty"));
+        }
+        let all = variables.iter().chain(&self.0).map(|(name, value)| (name.as_str(), value.as_os_str()));
+        configure_tls(&Tls::process(), all).map_err(|error| error.to_string())
+    }
+}
+
+impl FromArgMatches for TlsArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<TlsArgs, clap::Error> {
+        let mut flags: Vec<String> = settings()
+            .flat_map(|setting| setting.other_name.map(str::to_owned).into_iter().chain([flag(setting)]))
+            .collect();
+        // A switch without a value has the default "false" in clap, which would override the other name and the variable.
+        flags.retain(|flag| matches.value_source(flag) == Some(ValueSource::CommandLine));
+        flags.sort_by_key(|flag| matches.index_of(flag));
+        let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
+        Ok(TlsArgs(flags.iter().filter_map(value).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = TlsArgs::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl clap::Args for TlsArgs {
+    fn augment_args(mut command: Command) -> Command {
+        for setting in settings() {
+            let arg = |flag: String| {
+                let arg = Arg::new(flag.clone())
+                    .long(flag)
+                    .value_name("VALUE")
+                    .value_parser(value_parser!(OsString));
+                arg.default_missing_values(setting.alone).help_heading("TLS")
+            };
+            let is_switch = setting.alone.is_some();
+            let also = setting.other_name.map(|other| format!(" Also --{other}.")).unwrap_or_default();
+            let help = format!("{} VALUE is {}.{also}", setting.about(), setting.form);
+            command = command.arg(arg(flag(setting)).num_args(usize::from(!is_switch)..=1).help(help));
+            // A switch under its earlier name takes no value, so an address may follow it.
+            let earlier = setting
+                .other_name
+                .map(|other| arg(other.to_owned()).num_args(usize::from(!is_switch)).hide(true));
+            command = command.args(earlier);
+        }
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        TlsArgs::augment_args(command)
+    }
+}
+
+/// Creates one certificate for all members of a rehearsal in `directory`, and returns its
+/// thumbprint.
+///
+/// # Errors
+/// When it cannot be made or written.
+pub fn make_certificate(directory: &Path) -> Result<String, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("a certificate for the replicas: {error}");
+    let key = KeyPair::generate().map_err(|error| failed(&error))?;
+    let mut parameters = CertificateParams::default();
+    parameters.distinguished_name.push(DnType::CommonName, "rsl rehearsal");
+    let certificate = parameters.self_signed(&key).map_err(|error| failed(&error))?;
+    std::fs::create_dir_all(directory).map_err(|error| failed(&error))?;
+    let text = certificate.pem() + &key.serialize_pem();
+    std::fs::write(directory.join("rsl.pem"), text).map_err(|error| failed(&error))?;
+    Ok(Thumbprint::sha1(certificate.der()).to_string())
+}
+
+/// Returns TLS settings that use a certificate from [`make_certificate`].
+///
+/// # Errors
+/// When it cannot be read.
+pub fn with_certificate(thumbprint: &str, directory: PathBuf) -> Result<Tls, String> {
+    let tls = Tls::plain();
+    tls.set_source(CertificateSource::Directory(directory)).map_err(|error| error.to_string())?;
+    tls.set_thumbprints(Some(thumbprint), None, false, false).map_err(|error| error.to_string())?;
+    Ok(tls)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args as _;
+
+    use super::*;
+
+    #[test]
+    fn only_the_flags_that_were_typed_count() {
+        let given = |words: &[&str]| {
+            let command = TlsArgs::augment_args(Command::new("rsl").no_binary_name(true));
+            TlsArgs::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap().0
+        };
+        assert_eq!(given(&[]), []);
+        for flag in ["--tls-member-names", "--ssl-member-names", "--tls-validate-chain", "--ssl-validate-ca"]
+        {
+            assert_eq!(given(&[flag]), [(flag.to_owned(), OsString::from("on"))]);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Which options belong to the host contract, and which only the hosts of this project know.
+
+use clap::Args as _;
+use rsl_core::settings::ALL;
+
+/// The options of the contract, apart from the fields of `RSLConfigParam`.
+const CONTRACT: [&str; 21] = [
+    "id",
+    "dir",
+    "version",
+    "members",
+    "self",
+    "new-api",
+    "bootstrap",
+    "bootstrap-timeout",
+    "control",
+    "events",
+    "execlog",
+    "trace",
+    "original-defaults",
+    "listen-all",
+    "independent-heartbeat",
+    "serialize-fastreads",
+    "cookie",
+    "cannot-become",
+    "print-config",
+    "ssl-thumbs",
+    "ssl-validate-ca",
+];
+
+/// The options that change the test service and not the library. The legacy model runs the same service as `rsl replica`.
+const SERVICE: [&str; 2] = ["load-null-false", "short-hash"];
+
+/// The options that a host knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Whatever it is given.
+    Any,
+    /// Those of the contract: a host over the legacy library.
+    Old,
+    /// Those of the contract and of the test service: `rsl legacy-model`.
+    Model,
+}
+
+impl Dialect {
+    /// Whether such a host knows an option of `rsl replica`, given without its dashes.
+    pub(crate) fn knows(self, option: &str) -> bool {
+        let is_parameter = || {
+            ALL.iter()
+                .any(|setting| setting.other_name.and_then(|name| name.strip_prefix("m_")) == Some(option))
+        };
+        match self {
+            Dialect::Any => true,
+            Dialect::Old => CONTRACT.contains(&option) || is_parameter(),
+            Dialect::Model => Dialect::Old.knows(option) || SERVICE.contains(&option),
+        }
+    }
+
+    /// `arguments` without the options of `rsl replica` that such a host does not know, and without their values. Options that
+    /// `rsl replica` does not know stay: they are meant for the other host.
+    pub(super) fn select(self, arguments: &[String]) -> Vec<&String> {
+        if self == Dialect::Any {
+            return arguments.iter().collect();
+        }
+        let ours = crate::hosts::replica::Args::augment_args(clap::Command::new("replica"));
+        let mut is_kept = true;
+        let keep = |argument: &&String| {
+            if let Some(option) = argument.strip_prefix("--").and_then(|rest| rest.split('=').next()) {
+                is_kept =
+                    self.knows(option) || ours.get_arguments().all(|known| known.get_long() != Some(option));
+            }
+            is_kept
+        };
+        arguments.iter().filter(keep).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_host_gets_the_options_that_it_knows() {
+        let given = "--pipelining --maxLogs 3 --journal j --polling=2,3 --short-hash --theirs 1 --listen-all --metrics a:1";
+        let arguments: Vec<String> = given.split(' ').map(str::to_owned).collect();
+        let selected =
+            |dialect: Dialect| dialect.select(&arguments).into_iter().cloned().collect::<Vec<_>>().join(" ");
+        assert_eq!(selected(Dialect::Any), given);
+        assert_eq!(selected(Dialect::Old), "--maxLogs 3 --theirs 1 --listen-all");
+        assert_eq!(selected(Dialect::Model), "--maxLogs 3 --short-hash --theirs 1 --listen-all");
+    }
+}

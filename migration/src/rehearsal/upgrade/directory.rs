@@ -1,0 +1,215 @@
+//! Checks a working directory at a handover: whether it is intact, and whether the next host can
+//! start on it.
+
+use std::path::Path;
+
+use rsl_core::format::IDENTITY_FILE;
+use rsl_core::storage::Note;
+
+use super::ledger::Votes;
+use super::plan::Side;
+use crate::tool::inspect::dir::WorkingDir;
+use crate::tool::inspect::legacy::Outcome;
+use crate::tool::inspect::restart::{Members, Restart};
+use crate::tool::inspect::survey::survey;
+
+/// The state of the process that owns the directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// It exited cleanly.
+    Stopped,
+    /// It was killed, or is not known to have exited cleanly.
+    Killed,
+    /// It runs.
+    Running,
+}
+
+impl State {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            State::Stopped => "stopped",
+            State::Killed => "killed",
+            State::Running => "running",
+        }
+    }
+}
+
+/// The result of examining a directory.
+#[derive(Clone, Debug)]
+pub(super) struct Directory {
+    /// The state of its process at the time.
+    pub(super) state: State,
+    /// The replica's id.
+    pub(super) replica: String,
+    /// The host that wrote it last (`from`), and the host that runs on it next (`to`).
+    pub(super) from: Side,
+    pub(super) to: Side,
+    /// The last decree that a restart would execute.
+    pub(super) executed: u64,
+    /// Number of the highest ballot promised.
+    pub(super) promised: u64,
+    /// The old host is a release of this library. It starts where this one does, also where legacy would not.
+    old_is_release: bool,
+    /// Why the next host would not start.
+    pub(super) refused: Option<String>,
+    /// Problems that count whichever host runs next.
+    pub(super) problems: Vec<String>,
+    /// Damage in a last record that the old host will skip but not remove. The record stays
+    /// permanently if the replica copies a checkpoint before it writes to that log again [HARD-32].
+    pub(super) remains: Vec<String>,
+}
+
+/// Examines a replica's directory, and also returns the votes that it shows as decided. Unless the
+/// process exited cleanly, damage counts only if it prevents a restart. `earlier` holds the
+/// previous results for all replicas.
+pub(super) fn examine(
+    path: &Path,
+    replica: &str,
+    from: Side,
+    to: Side,
+    state: State,
+    earlier: &[Directory],
+) -> Result<(Directory, Votes), String> {
+    let failed = |error: std::io::Error| format!("{}: {error}", path.display());
+    let mut votes = Votes::default();
+    let (_, damage) = survey(path, &mut votes).map_err(failed)?;
+    let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
+    let (tail, mut problems): (Vec<String>, Vec<String>) = damage
+        .lines
+        .into_iter()
+        .partition(|line| restart.ours.notes.iter().any(|note| excuses(note, state, line)));
+    let is_left_over =
+        |line: &String| earlier.iter().any(|look| look.replica == replica && look.remains.contains(line));
+    problems.retain(|line| state == State::Stopped && !is_left_over(line));
+    let remains = if to == Side::Old && state != State::Running { tail } else { Vec::new() };
+    let (executed, promised, checkpoint) = match restart.start() {
+        Ok(start) => {
+            let checkpoint = start.checkpoint.map_or(0, |checkpoint| checkpoint.decree.0);
+            (start.executed.0, u64::from(start.promised.id), checkpoint)
+        }
+        Err(_) => (0, 0, 0),
+    };
+    votes.keep_decided(checkpoint, executed);
+    let ours = restart.start().err();
+    let legacy = (restart.legacy.outcome != Outcome::Started)
+        .then(|| format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")));
+    // Only the first directory is sure to have seen no other host, and legacy writes no identity.
+    let old_is_release = earlier
+        .first()
+        .map_or_else(|| from == Side::Old && path.join(IDENTITY_FILE).exists(), |first| first.old_is_release);
+    let refused = match to {
+        Side::New => ours,
+        Side::Old if old_is_release => ours,
+        Side::Old => {
+            problems.extend(ours.map(|why| format!("our library would not start: {why}")));
+            legacy
+        }
+    };
+    let replica = replica.to_owned();
+    Ok((
+        Directory {
+            state,
+            replica,
+            from,
+            to,
+            executed,
+            promised,
+            old_is_release,
+            refused,
+            problems,
+            remains,
+        },
+        votes,
+    ))
+}
+
+/// Whether `line` reports a damaged last record that a process in this state may leave, and that a
+/// restart drops.
+fn excuses(note: &Note, state: State, line: &str) -> bool {
+    let (path, offset) = match note {
+        // `exit` does not wait for a log write in progress, so the record may be cut anywhere.
+        Note::TornTail { path, offset, .. } => (path, offset),
+        Note::DamagedTail { path, offset, .. } if state == State::Killed => (path, offset),
+        _ => return false,
+    };
+    line.starts_with(&format!("{} at {offset}: ", path.file_name().unwrap_or_default().display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rsl_core::format::Record;
+    use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
+    use rsl_core::wire::{Header, Vote, VoteContent};
+
+    /// Returns a log of three votes, and the end offset of each.
+    fn three_votes() -> (Vec<u8>, Vec<usize>) {
+        let mut log = Vec::new();
+        let mut ends = Vec::new();
+        for decree in 0..3 {
+            let member = MemberId::from_number(1);
+            let header = Header::new(ProtocolVersion::V4, member, Decree(decree), 1, Ballot::new(1, member));
+            let requests = vec![vec![7; 2000].into()];
+            let vote = Vote::new(header, &VoteContent { requests, ..VoteContent::default() }).unwrap();
+            Record::Vote(vote).append_to(&mut log).unwrap();
+            ends.push(log.len());
+        }
+        (log, ends)
+    }
+
+    /// The guard stops only legacy [HARD-57].
+    #[test]
+    fn an_earlier_release_is_told_from_legacy() {
+        for is_release in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
+            write("0.log", &three_votes().0);
+            if is_release {
+                write(IDENTITY_FILE, b"");
+            }
+            let first = examine(dir.path(), "1", Side::Old, Side::New, State::Stopped, &[]).unwrap().0;
+            write(IDENTITY_FILE, b"");
+            write(rsl_core::format::LEGACY_GUARD_FILE, b"");
+            let back = examine(dir.path(), "1", Side::New, Side::Old, State::Stopped, &[first]).unwrap().0;
+            assert_eq!(back.refused.is_none(), is_release, "{back:?}");
+        }
+    }
+
+    /// A process that is told to exit may leave its last record torn. Any other damage is a problem
+    /// [STOR-30].
+    #[test]
+    fn a_torn_last_record_is_no_problem() {
+        let (mut log, ends) = three_votes();
+        let dir = tempfile::tempdir().unwrap();
+        let problems = |bytes: &[u8]| {
+            std::fs::write(dir.path().join("0.log"), bytes).unwrap();
+            examine(dir.path(), "1", Side::New, Side::New, State::Stopped, &[]).unwrap().0.problems
+        };
+        assert_eq!(problems(&log), [""; 0]);
+        assert_eq!(problems(&log[..ends[1] + 1024]), [""; 0]);
+        log[ends[2] - 1000] ^= 1;
+        assert_eq!(problems(&log).len(), 1, "complete, but damaged");
+    }
+
+    /// A damaged last record may remain after the old host skips it. Our library must remove it,
+    /// and any other damage is a problem [HARD-32].
+    #[test]
+    fn what_the_old_host_skips_may_stay() {
+        let (mut log, ends) = three_votes();
+        log[ends[2] - 1000] ^= 1;
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("0.log"), &log).unwrap();
+        let look = |replica, to, state, earlier: &[Directory]| {
+            examine(dir.path(), replica, Side::Old, to, state, earlier).unwrap().0
+        };
+        let [for_old, for_new] = [Side::Old, Side::New].map(|to| [look("1", to, State::Killed, &[])]);
+        let problems = |replica, earlier| look(replica, Side::New, State::Stopped, earlier).problems;
+        assert_eq!(problems("1", &for_old), [""; 0]);
+        assert_eq!(problems("1", &for_new).len(), 1, "our library has started on it");
+        assert_eq!(problems("2", &for_old).len(), 1, "another replica");
+        log[ends[1] - 1000] ^= 1;
+        std::fs::write(dir.path().join("0.log"), &log).unwrap();
+        let found = problems("1", &for_old);
+        assert!(found.iter().any(|line| line.starts_with(&format!("0.log at {}: ", ends[0]))), "{found:?}");
+    }
+}

@@ -1,0 +1,192 @@
+//! One replica, and the way on which it takes an operator's requests.
+
+use std::io::{self, Read};
+use std::net::SocketAddrV4;
+use std::path::{Component, Path, PathBuf, Prefix};
+use std::time::Duration;
+
+use rsl_core::net::admin::{self, Way};
+use rsl_core::net::learn::LearnTimeouts;
+use rsl_core::replica::Tls;
+use rsl_core::types::MemberId;
+use rsl_core::wire::StatusResponse;
+use rsl_core::wire::admin::{Answer, Description, Findings, Request, Wanted};
+
+use crate::common::text_input::values::address;
+use crate::tool::ask;
+
+/// How long a replica may take to describe itself, and to answer anything else.
+const QUICK: Duration = Duration::from_secs(3);
+pub(super) const SLOW: Duration = Duration::from_secs(30);
+
+/// What messages say of a replica that does not describe itself.
+pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
+
+/// A replica has not answered a request, so it may or may not have carried it out.
+pub(super) struct Unanswered(pub(super) String);
+
+/// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
+pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
+    let (_, answer) = ask::find(address, QUICK).ok()?;
+    (!ask::describes(&answer)).then_some(answer.0)
+}
+
+/// Whether a path that a replica has named may be opened. Without TLS anybody may have sent it, and Windows would log the operator on
+/// to the server or the device that it names.
+fn is_on_this_machine(path: &Path) -> bool {
+    match path.components().next() {
+        Some(Component::Prefix(prefix)) => matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)),
+        _ => cfg!(unix),
+    }
+}
+
+/// An answer, and the stream with what follows it.
+type Answered = (Answer, Box<dyn Read>);
+
+#[derive(Clone, Debug)]
+pub(super) enum Place {
+    Port(SocketAddrV4),
+    Socket(PathBuf),
+}
+
+/// A replica that has answered.
+#[derive(Clone, Debug)]
+pub(super) struct Contact {
+    place: Place,
+    pub(super) said: Description,
+}
+
+impl Place {
+    fn with<T>(&self, call: impl FnOnce(Way<'_>) -> T) -> T {
+        match self {
+            Place::Port(port) => call(Way::Port(*port, &Tls::process())),
+            Place::Socket(path) => call(Way::Socket(path)),
+        }
+    }
+
+    fn contact(self) -> Result<Contact, String> {
+        Ok(Contact { said: self.with(|way| ask::describe(way, QUICK))?, place: self })
+    }
+}
+
+impl Contact {
+    /// The replica that an operator has named.
+    pub(super) fn open(name: &str) -> Result<Contact, String> {
+        let path = Path::new(name);
+        if !path.exists() && (!name.contains(['/', '\\']) || address(name).is_ok()) {
+            return Contact::at(name.trim());
+        }
+        let socket = if path.is_dir() { path.join("admin.sock") } else { path.to_owned() };
+        let hint = "its replica must run with the setting admin, and under this user";
+        Place::Socket(socket.clone()).contact().map_err(|why| format!("{}: {why}; {hint}", socket.display()))
+    }
+
+    /// The replica at `HOST:PORT`.
+    pub(super) fn at(address: &str) -> Result<Contact, String> {
+        let (port, answer) = ask::find(address, QUICK).map_err(|why| {
+            let is_refused = Tls::process().is_enabled() && why.contains("TLS");
+            if is_refused { format!("{why}; it must accept this certificate") } else { why }
+        })?;
+        if !ask::describes(&answer) {
+            return Err(format!("{address} {RUNS_LEGACY}, which takes no commands"));
+        }
+        Place::Port(port).contact()
+    }
+
+    /// What it says now.
+    pub(super) fn again(&self) -> Result<Contact, String> {
+        self.place.clone().contact()
+    }
+
+    pub(super) const fn id(&self) -> MemberId {
+        self.said.member
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.said.primary == self.said.member
+    }
+
+    /// Where it takes commands from here.
+    fn entrance(&self) -> Result<Place, String> {
+        let (id, admin) = (self.id(), &self.said.admin);
+        if admin.is_empty() {
+            return Err(format!("administration is off at member {id}: start it with the setting admin"));
+        }
+        if admin == "tls" || matches!(self.place, Place::Socket(_)) {
+            return Ok(self.place.clone());
+        }
+        // Other machines have the same path.
+        let is_same = |local: &Contact| (local.id(), &local.said.members) == (id, &self.said.members);
+        let socket = is_on_this_machine(Path::new(admin)).then(|| Place::Socket(admin.into()));
+        socket.and_then(|socket| socket.contact().ok()).filter(is_same).map(|local| local.place).ok_or_else(|| {
+            format!("member {id} takes commands only through its socket {admin}: run this on its machine, as its user")
+        })
+    }
+
+    pub(super) fn takes_commands(&self) -> Result<(), String> {
+        self.entrance().map(drop)
+    }
+
+    /// Where it takes this request. If it takes none from here, it gets the request all the same, so that its log shows the attempt.
+    pub(super) fn entrance_for(&self, request: &Request) -> Result<Place, String> {
+        self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUICK))))
+    }
+
+    /// What it has executed, and where it knows members to differ.
+    pub(super) fn findings(&self) -> Result<Findings, String> {
+        match self.place.with(|way| admin::ask(way, &Request::Findings, QUICK)) {
+            Ok((Answer::Findings(findings), _)) => Ok(*findings),
+            Ok((Answer::Failed(why), _)) => Err(why),
+            Ok(_) => Err("its answer is of another kind".to_owned()),
+            Err(error) => Err(format!("it may run an earlier release, which compares nothing: {error}")),
+        }
+    }
+
+    /// Asks for a backup, and returns all that answers it.
+    pub(super) fn open_backup(&self) -> io::Result<Box<dyn Read>> {
+        let timeouts = LearnTimeouts::default();
+        let request = Request::copy(None, timeouts.receive, false);
+        self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
+    }
+
+    /// The members that its set has and wants. `None` from a release that knows no wishes, which closes the connection.
+    pub(super) fn wanted(&self) -> Option<Wanted> {
+        match self.place.with(|way| admin::ask(way, &Request::Wanted, QUICK)) {
+            Ok((Answer::Wanted(wanted), _)) => Some(*wanted),
+            _ => None,
+        }
+    }
+
+    pub(super) fn ask(&self, request: &Request) -> Result<Answered, Unanswered> {
+        let asked = self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, SLOW));
+        asked.map_err(|error| {
+            Unanswered(format!("member {} has not answered, so the result is not known: {error}", self.id()))
+        })
+    }
+
+    /// Sends a request. `None`: it is not the primary.
+    pub(super) fn command(&self, request: &Request) -> Result<Option<Answered>, String> {
+        self.entrance_for(request)?;
+        match self.ask(request).map_err(|Unanswered(why)| why)? {
+            (Answer::Failed(why), _) => Err(why),
+            (Answer::NotPrimary, _) => Ok(None),
+            answered => Ok(Some(answered)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paths_of_this_machine_are_followed() {
+        assert!(is_on_this_machine(&std::path::absolute("admin.sock").unwrap()));
+        #[cfg(windows)]
+        for path in
+            [r"\\server\share\a", "//server/share/a", r"\\?\UNC\server\a", r"\??\UNC\server\a", r"\\.\pipe\a"]
+        {
+            assert!(!is_on_this_machine(Path::new(path)), "{path}");
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! `rsl member` and `rsl transfer`.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use comfy_table::{ContentArrangement, Table, presets};
+use rsl_core::node::is_same_place;
+use rsl_core::types::{Decree, MemberId, MemberSet, Node};
+use rsl_core::wire::Obstacle;
+use rsl_core::wire::admin::{Edit, Request};
+use serde_json::{Value, json};
+
+use super::backup::give_checkpoint;
+use super::contact::{Contact, RUNS_LEGACY};
+use super::relocate::check_move;
+use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
+use super::wish::{fulfil, refusal};
+use super::{Common, Done, line, member_id};
+use crate::common::member::Member;
+use crate::common::text_input::values::warn_about;
+use crate::tool::ask::host;
+
+/// How long a member may take to become primary, and the pause before it is asked again.
+const TRANSFER: Duration = Duration::from_secs(15);
+const ASK_AGAIN: Duration = Duration::from_secs(3);
+
+/// List, set, add, promote, demote, move or remove the members of a running set.
+///
+/// Changes need the setting `admin` at any member, and --force needs it at the primary; see docs/ADMINISTRATION.md. Exit code 0: done;
+/// 1: refused, or not known.
+#[derive(Debug, clap::Args)]
+pub(crate) struct MemberArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Show the members, whether they vote, and their state. It needs no permission.
+    List(Common),
+    /// Make the members of the set those of a list.
+    ///
+    /// Start the new replicas first, without a list of members. They follow without a vote until they have caught up. Then one change
+    /// gives them their votes and removes the members that the list lacks. The set continues by itself if this command ends, or the
+    /// primary fails. Another list replaces this one.
+    Set {
+        #[command(flatten)]
+        common: Common,
+        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already.
+        #[arg(value_name = "LIST", value_delimiter = ',', required = true)]
+        members: Vec<String>,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Add a member. It joins without a vote, and gets one when it has caught up.
+    ///
+    /// Start its replica first, without a list of members. The same command continues one that was interrupted.
+    Add {
+        #[command(flatten)]
+        common: Common,
+        /// The new member: ID@HOST:PORT[:LEARNPORT]. An IPv6 address stands in brackets.
+        #[arg(value_name = "NEW", value_parser = new_member)]
+        node: Node,
+        /// Leave it without a vote.
+        #[arg(long)]
+        non_voting: bool,
+        /// Give it its vote at once: for sets with legacy members or earlier releases.
+        #[arg(long, conflicts_with = "non_voting")]
+        voting: bool,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Give a non-voting member its vote, when it has caught up.
+    Promote(Change),
+    /// Take a member's right to vote. It keeps applying requests and serving reads, but counts for no majority and never leads.
+    Demote(Change),
+    /// Give a member another address.
+    ///
+    /// Stop its replica, move its directory if the machine changes, and start it at the new address. Then run this command, while a
+    /// majority of the other members runs. It waits until the member has caught up.
+    Move {
+        #[command(flatten)]
+        common: Common,
+        /// The member with its new address: ID@HOST:PORT[:LEARNPORT].
+        #[arg(value_name = "MOVED", value_parser = new_member)]
+        node: Node,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Remove a member. Its replica stays inactive until it is ended.
+    Remove(Change),
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    #[command(flatten)]
+    common: Common,
+    /// The id of the member.
+    #[arg(value_parser = member_id)]
+    id: MemberId,
+    #[command(flatten)]
+    force: Force,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct Force {
+    /// Make the change although members do not answer, and wait for nobody. Without a majority the set stops until one runs.
+    #[arg(long)]
+    force: bool,
+}
+
+fn new_member(text: &str) -> Result<Node, String> {
+    text.parse::<Member>().map_err(|error| error.to_string())?.node()
+}
+
+impl MemberArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        match self.command {
+            Command::List(common) => common.run("member list", |set| Ok(list(set))),
+            Command::Set { common, members, force: Force { force } } => common.run("member set", |set| {
+                let wanted = set.primary()?.wanted().and_then(|state| state.wanted).unwrap_or_default();
+                let entries = members.iter().filter(|entry| !entry.trim().is_empty());
+                let nodes =
+                    entries.map(|entry| listed(set, entry, &wanted, force)).collect::<Result<Vec<_>, _>>()?;
+                warn_about(&nodes);
+                change(set, Edit::Set(nodes), force)?;
+                let names = names(&set.members);
+                Ok(changed(
+                    set,
+                    format_args!("the members are {names}; the replicas of former ones can be ended"),
+                ))
+            }),
+            Command::Add { common, node, non_voting, voting, force: Force { force } } => {
+                common.run("member add", |set| {
+                    let node = node.voting(node.is_voting() && !non_voting);
+                    set.primary()?;
+                    if voting {
+                        add_at_once(set, node.voting(true), force)?;
+                    } else if node.is_voting() || set.members.get(node.id) != Some(&node) {
+                        change(set, Edit::Add(node.clone()), force)?;
+                    }
+                    if !force {
+                        catch_up(set, node.id)?;
+                    }
+                    let how = if node.is_voting() { "" } else { " without a vote" };
+                    Ok(changed(set, format_args!("member {} is added{how}", node.id)))
+                })
+            }
+            Command::Promote(Change { common, id, force: Force { force } }) => {
+                common.run("member promote", |set| {
+                    let is_open = set.primary()?.wanted().is_some_and(|state| state.wanted.is_some());
+                    let id = set.meant(id);
+                    if !set.node(id)?.is_voting() || is_open {
+                        change(set, Edit::Promote(id), force)?;
+                    }
+                    Ok(changed(set, format_args!("member {id} votes")))
+                })
+            }
+            Command::Demote(Change { common, id, force: Force { force } }) => {
+                common.run("member demote", |set| {
+                    let is_open = set.primary()?.wanted().is_some_and(|state| state.wanted.is_some());
+                    let id = set.meant(id);
+                    if set.node(id)?.is_voting() || is_open {
+                        change(set, Edit::Demote(id), force)?;
+                    }
+                    Ok(changed(set, format_args!("member {id} is a non-voting member")))
+                })
+            }
+            Command::Move { common, node, force: Force { force } } => common.run("member move", |set| {
+                let primary = set.primary()?.id();
+                let old = set.node(set.meant(node.id))?.clone();
+                let new = Node { id: old.id, app_port: old.app_port, ..node.voting(old.is_voting()) };
+                if new != old {
+                    if !force {
+                        check_move(&old, &new, set.node(primary)?)?;
+                    }
+                    change(set, Edit::Move(new.clone()), force)?;
+                }
+                if !force {
+                    catch_up(set, new.id).map_err(|why| format!("the address is changed, but {why}"))?;
+                }
+                Ok(changed(set, format_args!("member {} is at {}:{}", new.id, host(&new), new.rsl_port)))
+            }),
+            Command::Remove(Change { common, id, force: Force { force } }) => {
+                common.run("member remove", |set| {
+                    let id = set.meant(id);
+                    change(set, Edit::Remove(id), force)?;
+                    Ok(changed(set, format_args!("member {id} is removed, and its replica can be ended")))
+                })
+            }
+        }
+    }
+}
+
+/// An entry of the list of `rsl member set`. An id alone stands for a voter if that member votes, or is `wanted` to.
+fn listed(set: &mut Set, entry: &str, wanted: &MemberSet, force: bool) -> Result<Node, String> {
+    if !entry.contains('@') {
+        let node = set.node(set.meant(member_id(entry)?))?;
+        return Ok(node.voting(node.is_voting() || wanted.get(node.id).is_some_and(Node::is_voting)));
+    }
+    let mut node = new_member(entry).map_err(|why| format!("{:?}: {why}", entry.trim()))?;
+    node.id = set.meant(node.id);
+    if let Some(old) = set.members.get(node.id).filter(|old| !force && !is_same_place(old, &node)).cloned() {
+        let primary = set.primary()?.id();
+        check_move(&old, &node, set.node(primary)?)?;
+    }
+    Ok(node)
+}
+
+/// Makes the members what the edit says. Unless it is forced, waits for the primary of the new members.
+fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
+    let primary = set.primary()?;
+    // It may have ended between the two questions.
+    let takes_wishes = primary.wanted().is_some() || primary.again().is_err();
+    match edit {
+        edit if takes_wishes && !force => {
+            announce(set, &edit);
+            fulfil(set, &edit)?;
+            await_primary(set)
+        }
+        Edit::Set(_) if !takes_wishes => Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id()))),
+        // A forced change, and one at an earlier release, is made as it is.
+        Edit::Add(node) if force && takes_wishes && !set.members.contains(node.id) => {
+            add_at_once(set, node, force)
+        }
+        Edit::Add(node) => {
+            if set.members.get(node.id) != Some(&node.voting(false)) {
+                add_at_once(set, node.voting(false), force)?;
+            }
+            if node.is_voting() { change(set, Edit::Promote(node.id), force) } else { Ok(()) }
+        }
+        Edit::Promote(id) if !force => {
+            catch_up(set, id).and_then(|()| change_at_once(set, Edit::Promote(id), force))
+        }
+        edit => change_at_once(set, edit, force),
+    }
+}
+
+fn add_at_once(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
+    let primary = set.primary()?;
+    let lacks_one = primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id);
+    // Only the primary knows whether it has the checkpoint of a bootstrap, which is enough.
+    let lack = lacks_one.then(|| give_checkpoint(set, &primary).err()).flatten();
+    lack.iter().for_each(|why| set.progress(format_args!("no checkpoint was taken: {why}")));
+    change_at_once(set, Edit::Add(node), force).map_err(|why| match lack {
+        Some(lack) => format!("{why}; no checkpoint was taken, because {lack}"),
+        None => why,
+    })
+}
+
+fn change_at_once(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
+    announce(set, &edit);
+    set.command_primary(&Request::Change { edit, force })?;
+    set.survey();
+    if force { Ok(()) } else { await_primary(set) }
+}
+
+fn await_primary(set: &mut Set) -> Result<(), String> {
+    set.any_primary().map(drop).map_err(|why| format!("the change is made, but {why}"))
+}
+
+fn announce(set: &Set, edit: &Edit) {
+    set.progress(match edit {
+        Edit::Add(node) => {
+            format!("adding member {}{}", node.id, if node.is_voting() { "" } else { " without a vote" })
+        }
+        Edit::Promote(id) => format!("giving member {id} its vote"),
+        Edit::Demote(id) => format!("taking the right to vote from member {id}"),
+        Edit::Move(node) => format!("changing the address of member {}", node.id),
+        Edit::Remove(_) => "removing the member".to_owned(),
+        _ => "changing the members".to_owned(),
+    });
+    if let Edit::Add(node) | Edit::Move(node) = edit {
+        let others = set.members.nodes.iter().filter(|other| other.id != node.id);
+        warn_about(&others.chain([node]).cloned().collect::<Vec<_>>());
+    }
+}
+
+/// Waits until the primary hears from a member, and that member is ready.
+fn catch_up(set: &mut Set, id: MemberId) -> Result<(), String> {
+    set.wait(set.timeout, |set| {
+        let primary = match set.any_primary()? {
+            Primary::Ours(primary) => primary.said,
+            // The election after a change can go to a legacy member, which does not say who follows it.
+            Primary::Legacy(..) => return Ok(works_by_its_own_word(set, id)),
+        };
+        let follows = primary.member == id || primary.followers.iter().any(|(member, _)| *member == id);
+        Ok(match set.contact(id).map(|member| member.said) {
+            Ok(said) if !said.unready.is_empty() => Step::Waits(format!(
+                "member {id} is at decree {} of {}: {}",
+                said.accepted, primary.accepted, said.unready
+            )),
+            // This machine may not reach it.
+            _ if follows => Step::Done(()),
+            Ok(_) => Step::Waits(format!("the primary has no acknowledgement of member {id} yet")),
+            Err(why) => Step::Waits(format!("member {id} loads its state or is down: {why}")),
+        })
+    })
+}
+
+fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
+    let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
+    match set.contact(id) {
+        Ok(member) if member.said.unready.is_empty() => Step::Done(()),
+        Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.said.unready)),
+        Err(_) if works() => Step::Done(()),
+        Err(why) => Step::Waits(format!("member {id} catches up or is down: {why}")),
+    }
+}
+
+fn changed(set: &Set, text: impl std::fmt::Display) -> Done {
+    let members: Vec<Value> = set.members.nodes.iter().map(entry).collect();
+    Done(line(text), json!({ "configuration": set.configuration, "members": members }))
+}
+
+fn names(members: &MemberSet) -> String {
+    let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
+    members.nodes.iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
+fn entry(node: &Node) -> Value {
+    json!({
+        "id": node.id.to_string(),
+        "address": format!("{}:{}", host(node), node.rsl_port),
+        "learnPort": node.effective_learn_port(),
+        "voting": node.is_voting(),
+    })
+}
+
+fn list(set: &mut Set) -> Done {
+    let all = set.survey();
+    let primary = all.values().flatten().find(|contact| contact.leads()).map(|contact| contact.said.clone());
+    let legacy = primary.is_none().then(|| set.legacy_primary(all.values().flatten())).flatten();
+    let mut table = Table::new();
+    table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
+    table.set_header(["id", "address", "vote", "decree", "state"]);
+    let mut members = Vec::new();
+    for node in &set.members.nodes {
+        let acknowledged = primary.iter().flat_map(|said| &said.followers).find(|(id, _)| *id == node.id);
+        let (decree, is_ready, state) = match (&all[&node.id], acknowledged) {
+            (Ok(contact), _) if !contact.said.unready.is_empty() => {
+                (Some(contact.said.accepted), false, contact.said.unready.clone())
+            }
+            (Ok(contact), _) => (
+                Some(contact.said.accepted),
+                true,
+                if contact.leads() { "primary" } else { "secondary" }.to_owned(),
+            ),
+            (Err(_), Some((_, decree))) => (Some(*decree), true, "secondary, says the primary".to_owned()),
+            (Err(why), None) => match legacy.filter(|(id, _)| *id == node.id) {
+                Some((_, decree)) => (Some(decree), true, format!("primary, {RUNS_LEGACY}")),
+                None => (None, false, why.clone()),
+            },
+        };
+        let (address, vote) =
+            (format!("{}:{}", host(node), node.rsl_port), if node.is_voting() { "yes" } else { "no" });
+        let shown = decree.map(|decree| decree.to_string()).unwrap_or_default();
+        table.add_row([line(node.id), line(address), vote.to_owned(), shown, line(&state)]);
+        let mut member = entry(node);
+        (member["decree"], member["ready"], member["state"]) =
+            (json!(decree.map(|decree| decree.0)), is_ready.into(), state.into());
+        members.push(member);
+    }
+    let primary = primary.map(|said| said.member).or(legacy.map(|(id, _)| id)).map(|id| id.to_string());
+    let mut fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
+    let mut text = format!("{table}\nconfiguration {}", set.configuration);
+    let mut current: Vec<&Contact> =
+        all.values().flatten().filter(|contact| contact.said.configuration == set.configuration).collect();
+    current.sort_by_key(|contact| !contact.leads());
+    // A primary of an earlier release knows no wish.
+    let state = current.into_iter().find_map(Contact::wanted);
+    if let Some((wanted, obstacle)) = state.and_then(|state| state.wanted.zip(state.obstacle)) {
+        let names = names(&wanted);
+        text = format!("{text}\n{}", line(format_args!("wanted members: {names}; waiting: {obstacle}")));
+        (fields["wanted"], fields["waiting"]) =
+            (wanted.nodes.iter().map(entry).collect(), obstacle.to_string().into());
+    }
+    Done(text, fields)
+}
+
+/// Make a named member the primary of a running set.
+///
+/// Requests wait for up to a second, and no replica restarts. It needs the setting `admin` at the primary or at that member. Exit
+/// code 0: it leads; 1: it does not.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TransferArgs {
+    #[command(flatten)]
+    common: Common,
+    /// The id of the next primary.
+    #[arg(value_parser = member_id)]
+    id: MemberId,
+}
+
+impl TransferArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let (id, mut asked) = (self.id, None::<Instant>);
+        self.common.run("transfer", |set| {
+            set.wait(TRANSFER, |set| {
+                let next = set.contact(id);
+                if next.as_ref().is_ok_and(|next| next.leads()) {
+                    return Ok(Step::Done(()));
+                }
+                let primary = next.as_ref().map(|next| next.said.primary).ok();
+                if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+                    if !set.node(id)?.is_voting() {
+                        return Err(format!("member {id} has no vote: promote it first"));
+                    }
+                    if next.is_err() && set.legacy_status(id).is_some() {
+                        return match set.any_primary()? {
+                            Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
+                            Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
+                                "member {id} {RUNS_LEGACY}, which cannot be handed leadership: have its service call AttemptPromotion"
+                            )),
+                        };
+                    }
+                    if let Some((primary, _)) = set.legacy_primary(next.iter()) {
+                        return Err(under_legacy(primary));
+                    }
+                    match next {
+                        Ok(next) if !next.said.unready.is_empty() => {
+                            return Ok(Step::Waits(format!(
+                                "member {id} is not ready: {}",
+                                next.said.unready
+                            )));
+                        }
+                        Ok(next) if next.takes_commands().is_ok() => {
+                            drop(next.command(&Request::Transfer(id))?)
+                        }
+                        _ => set.command_primary(&Request::Transfer(id))?,
+                    }
+                    asked = Some(Instant::now());
+                }
+                if let Some(Err(why)) =
+                    primary.filter(|primary| set.node(*primary).is_ok()).map(|primary| set.contact(primary))
+                {
+                    return Ok(Step::Waits(format!("the primary has not handed over: {why}")));
+                }
+                Ok(Step::Waits(format!(
+                    "member {id} has not taken over: it is down, is busy, or its application declines to lead"
+                )))
+            })?;
+            Ok(Done(line(format_args!("member {id} is the primary")), json!({ "primary": id.to_string() })))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_member_has_an_address_or_a_name() {
+        let shown = |text| new_member(text).map(|node| entry(&node).to_string());
+        let expected = |address: &str, port: u16| {
+            Ok(json!({"id": "4", "address": address, "learnPort": port, "voting": true}).to_string())
+        };
+        assert_eq!(shown(" 4@10.0.0.4:4000 "), expected("10.0.0.4:4000", 4001));
+        assert_eq!(shown("4@rsl-3.set:4000:5000"), expected("rsl-3.set:4000", 5000));
+        assert_eq!(shown("4@[FD00:0::4]:4000"), expected("[fd00::4]:4000", 4001));
+        for wrong in ["4@:4000", "4@fd00::4:4000", "4@host", "host:4000", "4@[::1]"] {
+            assert!(shown(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The commands for a running set: `rsl member`, `rsl transfer`, `rsl checkpoint` and `rsl backup`, and `rsl restore` beside them.
+//!
+//! A replica answers one short request at a time. The steps of a command, and the waiting between them, are here.
+
+mod backup;
+mod check;
+mod contact;
+mod member;
+mod relocate;
+mod repair;
+mod restore;
+mod set;
+mod skip;
+mod wish;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rsl_core::types::Escaped;
+use serde_json::{Value, json};
+
+pub(crate) use backup::{BackupArgs, CheckpointArgs};
+pub(crate) use check::CheckArgs;
+pub(crate) use member::{MemberArgs, TransferArgs};
+pub(crate) use repair::{ResetTimeArgs, TakeStateArgs};
+pub(crate) use restore::RestoreArgs;
+use set::Set;
+
+use crate::common::output;
+use crate::common::text_input::values::{duration, member_id};
+use crate::common::tls::TlsArgs;
+pub(crate) use skip::SkipArgs;
+
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The arguments that every command for a running set has.
+#[derive(Debug, clap::Args)]
+struct Common {
+    /// Any member: HOST:PORT (its packet port or its learn port), its local socket, or its member directory.
+    #[arg(value_name = "MEMBER")]
+    member: String,
+    /// Give up when a step takes longer than this, such as 30s or 10m. What was begun continues in the set.
+    #[arg(long, default_value = "10m", value_name = "TIME", value_parser = duration(Duration::from_millis(1)..=WEEK))]
+    timeout: Duration,
+    /// Print one JSON object with "ok", and no progress.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+/// What a command has done, as text and as the fields of a JSON object.
+struct Done(String, Value);
+
+impl Common {
+    fn run(&self, name: &str, command: impl FnOnce(&mut Set) -> Result<Done, String>) -> ExitCode {
+        let open = || Set::open(&self.member, self.timeout, !self.json);
+        finish(name, self.json, self.tls.apply_with_environment().and_then(|()| command(&mut open()?)))
+    }
+}
+
+/// Prints the result. Exit code 0: done; 1: not done, or not known.
+fn finish(name: &str, as_json: bool, result: Result<Done, String>) -> ExitCode {
+    let code = if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    match result {
+        Ok(Done(_, mut fields)) if as_json => {
+            fields["ok"] = true.into();
+            output::print_line(fields);
+        }
+        Ok(Done(text, _)) => output::print(format_args!("{text}\n")),
+        Err(why) if as_json => output::print_line(json!({ "ok": false, "error": why })),
+        Err(why) => output::print_error(format_args!("rsl {name}: {why}")),
+    }
+    code
+}
+
+fn line(text: impl std::fmt::Display) -> String {
+    Escaped(text).to_string()
+}

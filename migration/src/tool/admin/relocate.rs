@@ -1,0 +1,50 @@
+//! What `rsl member move` checks before it changes an address. The primary then checks that it reaches the member there, and
+//! that the new set has a majority.
+
+use std::time::Duration;
+
+use rsl_core::types::Node;
+
+use crate::tool::ask::{find, learn_address};
+
+const PATIENCE: Duration = Duration::from_secs(3);
+const FORCE: &str = "--force makes the change all the same";
+
+/// Refuses unless the member runs at its new address, and only there.
+pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), String> {
+    let id = new.id;
+    let (_, (status, announcement)) = find(&learn_address(new), PATIENCE).map_err(|why| {
+        format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE})")
+    })?;
+    if status.header.member != id {
+        return Err(format!("member {} answers at the new address of member {id}", status.header.member));
+    }
+    let ours = find(&learn_address(primary), PATIENCE).ok().and_then(|(_, (_, own))| own?.claim.settled);
+    let theirs = announcement.and_then(|own| own.claim.settled);
+    if let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) {
+        return Err(format!(
+            "the member {id} at the new address belongs to another set: its set is {theirs}, and this one is {ours}"
+        ));
+    }
+    if let Some(port) = announcement.map(|own| own.rsl_port).filter(|port| *port != new.rsl_port) {
+        return Err(format!("member {id} takes packets on port {port}: correct its address ({FORCE})"));
+    }
+    if status.header.configuration == 0 {
+        return Err(format!(
+            "the replica at the new address does not have the directory of member {id}: move the directory there, or replace the \
+             member with `rsl member remove` and `rsl member add`"
+        ));
+    }
+    // One process may answer at both, as when a name replaces its address. A legacy replica does not say which process it is.
+    let process = announcement.map(|own| own.incarnation);
+    let at_old =
+        find(&learn_address(old), PATIENCE).ok().filter(|(_, (status, _))| status.header.member == id);
+    if at_old.is_some_and(|(_, (_, other))| process.is_none() || other.map(|own| own.incarnation) != process)
+    {
+        return Err(format!(
+            "member {id} still runs at its old address. A copy of its directory lacks what it has acknowledged since: stop both \
+             replicas, move the directory again, and start only the new one ({FORCE})"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! `rsl restore`.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use rsl_core::replica::{BackupError, find_restore_point, restore_to_point, restore_with_token};
+use rsl_core::storage::tools::{Until, member_directory, restored_members};
+use rsl_core::storage::{CheckpointReader, OsDisk};
+use rsl_core::types::{MemberId, MemberSet, Node, SetId};
+use serde_json::json;
+
+use super::{Done, finish, line, member_id};
+use crate::common::member::{Member, MemberList};
+use crate::common::text_input::Moment;
+use crate::common::text_input::values::warn_about;
+
+/// Make the directories of a new set from a backup.
+///
+/// Each member gets a directory below --into, named after its id. With --logs the set also has the requests after the backup, up to
+/// --until. The new set has an identity of its own, so members of the old one cannot disturb it. The identity follows from the
+/// backup, those requests, the ids and --token, so each machine may run the command for itself. The set begins when all its members
+/// run. Exit code 0: made; 1: not.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// A file of `rsl backup`, or any checkpoint.
+    file: PathBuf,
+    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
+    #[arg(long, value_name = "LIST")]
+    members: MemberList,
+    /// Where the directories are made. They must be empty or missing, and become private to their owner.
+    #[arg(long, value_name = "DIR")]
+    into: PathBuf,
+    /// The member directory of an old member, or a copy of it. It is only read. Without --until, the set gets all that its logs prove
+    /// to be committed.
+    #[arg(long, value_name = "DIR")]
+    logs: Option<PathBuf>,
+    /// Leave out this and all that follows: a command (17.3), a decree (17), or the batches from a time on (2026-03-14T14:02:00Z).
+    /// `rsl inspect DIR --commands` shows positions and times.
+    #[arg(long, value_name = "POSITION|TIME", requires = "logs")]
+    until: Option<Moment>,
+    /// Make only the directory of this member. Every member needs the same file, list, cut and token.
+    #[arg(long, value_parser = member_id)]
+    id: Option<MemberId>,
+    /// Any text, such as the date. It tells this set from an earlier one that was restored from the same backup.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    token: String,
+    /// Print one JSON object with "ok".
+    #[arg(long)]
+    json: bool,
+}
+
+impl RestoreArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let nodes = self.members.0.iter().map(Member::node).collect::<Result<_, _>>();
+        let done = nodes.and_then(|nodes| match &self.logs {
+            Some(logs) => self.restore_with_logs(logs, nodes),
+            None => self.restore(nodes),
+        });
+        finish("restore", self.json, done)
+    }
+
+    fn restore(&self, nodes: Vec<Node>) -> Result<Done, String> {
+        let backup = CheckpointReader::open(&OsDisk, &self.file)
+            .map_err(|error| format!("{}: {error}", self.file.display()))?;
+        let (decree, members) = (backup.header().executed, restored_members(backup.header(), nodes));
+        let (made, set) = self.make(&members, |own, _| {
+            restore_with_token(&self.file, own, members.clone(), self.token.trim())
+        })?;
+        let text = line(format_args!(
+            "the state after decree {decree} is in {}; the new set is {set}",
+            made.join(", ")
+        ));
+        Ok(Done(text, json!({ "decree": decree.0, "directories": made, "set": set })))
+    }
+
+    fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>) -> Result<Done, String> {
+        let until = self.until.map_or(Until::End, |moment| match moment {
+            Moment::Position(position) => Until::Position(position),
+            Moment::Time(time) => Until::Time(time.system()),
+        });
+        let point = find_restore_point(&self.file, logs, until).map_err(|error| error.to_string())?;
+        let members = point.members(nodes);
+        let (made, set) = self.make(&members, |own, id| {
+            restore_to_point(&point, own, id, members.clone(), self.token.trim())
+        })?;
+        let (decree, cut) = (point.backup_decree(), point.cut().to_string());
+        let source = point.source_set().map(|set| set.to_string());
+        let left_out = point.unproved_requests();
+        if left_out > 0 && !self.json {
+            crate::common::output::print_error(format_args!(
+                "warning: the last {left_out} requests in the logs, from {cut} on, are left out: the logs do not prove that they were \
+                 committed, but they may have been acknowledged. `rsl recover` keeps them (see docs/RECOVERY.md#a-majority-is-gone)"
+            ));
+        }
+        let text = line(format_args!(
+            "the state after decree {decree} and the requests{} before {cut} are in {}; the new set is {set}",
+            source.as_ref().map(|set| format!(" of set {set}")).unwrap_or_default(),
+            made.join(", ")
+        ));
+        Ok(Done(
+            text,
+            json!({ "decree": decree.0, "until": cut, "leftOut": left_out, "oldSet": source, "directories": made, "set": set }),
+        ))
+    }
+
+    /// Has `make` fill each directory that is wanted. Returns their paths, and the identity of the set.
+    fn make(
+        &self,
+        members: &MemberSet,
+        make: impl Fn(&Path, MemberId) -> Result<SetId, BackupError>,
+    ) -> Result<(Vec<String>, String), String> {
+        if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
+            return Err(format!("--id {id} is not among --members"));
+        }
+        warn_about(&members.nodes);
+        let wanted = members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id));
+        // All are checked before the first one is written.
+        let directories =
+            wanted.map(|node| Ok((self.directory(node.id)?, node.id))).collect::<Result<Vec<_>, String>>()?;
+        let (mut made, mut set) = (Vec::new(), String::new());
+        for (own, id) in directories {
+            set = make(&own, id).map_err(|error| error.to_string())?.to_string();
+            made.push(own.display().to_string());
+        }
+        Ok((made, set))
+    }
+
+    /// The directory of a member, which neither its id nor a symbolic link may lead out of `--into`.
+    fn directory(&self, id: MemberId) -> Result<PathBuf, String> {
+        let own = member_directory(&self.into, id).map_err(|error| format!("{error} below --into"))?;
+        let leaves = |link: &&Path| {
+            let places = link.canonicalize().ok().zip(self.into.canonicalize().ok());
+            link.is_symlink() && places.is_none_or(|(target, into)| !target.starts_with(into))
+        };
+        let link = own.ancestors().take_while(|above| *above != self.into).find(leaves);
+        match link {
+            Some(link) => Err(format!(
+                "{} is a symbolic link that leads out of --into: restore beside its target, and move the files",
+                link.display()
+            )),
+            None => Ok(own),
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! A running set as the commands see it: its members, its primary, and waiting for either.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use rsl_core::types::{Decree, MemberId, MemberSet, Node};
+use rsl_core::wire::StatusResponse;
+use rsl_core::wire::admin::Request;
+
+use super::contact::{Contact, RUNS_LEGACY, legacy_status};
+use crate::common::output;
+use crate::tool::ask::{for_all, learn_address};
+
+/// The pause between two looks, and between two lines of progress.
+const LOOK: Duration = Duration::from_millis(100);
+const PROGRESS: Duration = Duration::from_secs(2);
+/// The longest wait for a primary.
+pub(super) const ELECTION: Duration = Duration::from_secs(30);
+
+/// The roles in a status response [WIRE-96].
+pub(super) const PRIMARY: u32 = 1;
+pub(super) const SECONDARY: u32 = 2;
+
+/// The primary of a set.
+pub(super) enum Primary {
+    Ours(Box<Contact>),
+    /// One that takes no commands, with its newest accepted decree.
+    Legacy(MemberId, Decree),
+}
+
+impl Primary {
+    /// A decree that no acknowledged request comes after.
+    pub(super) fn acknowledged(&self) -> Decree {
+        match self {
+            Primary::Ours(contact) => contact.said.passed,
+            // Its status does not say what is chosen. The next heartbeat shows a secondary that this vote is.
+            Primary::Legacy(_, accepted) => *accepted,
+        }
+    }
+}
+
+/// Why a command that needs the primary is refused.
+pub(super) fn under_legacy(primary: MemberId) -> String {
+    format!(
+        "the primary, member {primary}, {RUNS_LEGACY}, which takes no commands: swap it, or have the service call \
+         AttemptPromotion at a member that runs this release"
+    )
+}
+
+pub(super) struct Set {
+    /// The replica that the operator has named, which may have a way of its own.
+    named: Contact,
+    /// The newest configuration that a replica has told of.
+    pub(super) configuration: u32,
+    pub(super) members: MemberSet,
+    /// The member that has led last.
+    led: MemberId,
+    pub(super) timeout: Duration,
+    pub(super) shows_progress: bool,
+}
+
+/// What a step waits for, or its result.
+pub(super) enum Step<T> {
+    Waits(String),
+    Done(T),
+}
+
+impl Set {
+    pub(super) fn open(name: &str, timeout: Duration, shows_progress: bool) -> Result<Set, String> {
+        let named = Contact::open(name)?;
+        let said = named.said.clone();
+        if said.members.nodes.is_empty() {
+            return Err(format!("replica {} knows no set yet: name a member", said.member));
+        }
+        Ok(Set {
+            named,
+            configuration: said.configuration,
+            members: said.members,
+            led: said.primary,
+            timeout,
+            shows_progress,
+        })
+    }
+
+    pub(super) fn progress(&self, text: impl std::fmt::Display) {
+        if self.shows_progress {
+            output::print_error(text);
+        }
+    }
+
+    /// An error with several findings. An error is printed on one line, so people get the findings before it, a line each.
+    pub(super) fn with_findings(&self, error: &str, findings: &[String]) -> String {
+        findings.iter().for_each(|finding| self.progress(finding));
+        if self.shows_progress { error.to_owned() } else { format!("{error}\n{}", findings.join("\n")) }
+    }
+
+    pub(super) fn node(&self, id: MemberId) -> Result<&Node, String> {
+        self.members.get(id).ok_or_else(|| {
+            let ids: Vec<String> = self.members.nodes.iter().map(|node| node.id.to_string()).collect();
+            format!("there is no member {id}: the members are {}", ids.join(", "))
+        })
+    }
+
+    /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member an id that has some.
+    pub(super) fn meant(&self, typed: MemberId) -> MemberId {
+        let mut ids = self.members.nodes.iter().map(|node| node.id);
+        let spaced = ids.find(|id| id.as_bytes().trim_ascii() == typed.as_bytes());
+        spaced.filter(|_| !self.members.contains(typed)).unwrap_or(typed)
+    }
+
+    /// What a member says now.
+    pub(super) fn contact(&self, id: MemberId) -> Result<Contact, String> {
+        let contact = if id == self.named.id() {
+            self.named.again()
+        } else {
+            Contact::at(&learn_address(self.node(id)?))
+        }?;
+        if contact.id() == id {
+            Ok(contact)
+        } else {
+            Err(format!("member {} answers at its address", contact.id()))
+        }
+    }
+
+    /// The status of a member that answers and takes no commands.
+    pub(super) fn legacy_status(&self, id: MemberId) -> Option<StatusResponse> {
+        // The named replica takes commands, and may not be reachable at its address from here.
+        let node = self.members.get(id).filter(|_| id != self.named.id())?;
+        legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
+    }
+
+    /// The legacy primary that one of these members follows. Its own word is not enough, because a deposed one still claims the role.
+    pub(super) fn legacy_primary<'a>(
+        &self,
+        members: impl Iterator<Item = &'a Contact>,
+    ) -> Option<(MemberId, Decree)> {
+        let followed: BTreeSet<MemberId> = members.map(|member| member.said.primary).collect();
+        let statuses = followed.into_iter().filter_map(|id| self.legacy_status(id));
+        let newest =
+            statuses.filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
+        Some((newest.header.member, newest.header.decree))
+    }
+
+    pub(super) const fn named(&self) -> MemberId {
+        self.named.id()
+    }
+
+    pub(super) fn learn(&mut self, configuration: u32, members: &MemberSet) {
+        if configuration > self.configuration {
+            (self.configuration, self.members) = (configuration, members.clone());
+        }
+    }
+
+    fn learn_from(&mut self, contact: &Contact) {
+        self.learn(contact.said.configuration, &contact.said.members);
+    }
+
+    /// What all members say now.
+    pub(super) fn survey(&mut self) -> BTreeMap<MemberId, Result<Contact, String>> {
+        loop {
+            let (before, ids): (_, Vec<MemberId>) =
+                (self.configuration, self.members.nodes.iter().map(|node| node.id).collect());
+            let contacts = for_all(&ids, |id| self.contact(*id));
+            contacts.iter().flatten().for_each(|contact| self.learn_from(contact));
+            if self.configuration == before {
+                return ids.into_iter().zip(contacts).collect();
+            }
+        }
+    }
+
+    /// Waits for a primary of the newest configuration, which must take commands. A legacy one may lead for months, so nothing waits
+    /// for its successor.
+    pub(super) fn primary(&mut self) -> Result<Contact, String> {
+        match self.any_primary()? {
+            Primary::Ours(contact) => Ok(*contact),
+            Primary::Legacy(id, _) => Err(under_legacy(id)),
+        }
+    }
+
+    /// Waits for a primary of the newest configuration, whichever library it runs.
+    pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
+        self.wait(ELECTION, |set| {
+            // Asking only this one saves the wait for members that are down.
+            if let Some(last) = set
+                .contact(set.led)
+                .ok()
+                .filter(|last| last.leads() && last.said.configuration >= set.configuration)
+            {
+                set.learn_from(&last);
+                return Ok(Step::Done(Primary::Ours(Box::new(last))));
+            }
+            let all = set.survey();
+            let current =
+                || all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
+            if let Some(primary) = current().find(|contact| contact.leads()) {
+                set.led = primary.id();
+                return Ok(Step::Done(Primary::Ours(Box::new(primary.clone()))));
+            }
+            if let Some((id, accepted)) = set.legacy_primary(current()) {
+                return Ok(Step::Done(Primary::Legacy(id, accepted)));
+            }
+            let is_silent = |contact: &Contact| {
+                Some((contact.said.primary, all.get(&contact.said.primary)?.as_ref().err()?))
+            };
+            Ok(Step::Waits(match current().find_map(is_silent) {
+                Some((id, why)) => format!("the primary is member {id}: {why}"),
+                None => "the set has no primary; `rsl member list` says why".to_owned(),
+            }))
+        })
+    }
+
+    /// Sends a request to the primary, whoever that is by then.
+    pub(super) fn command_primary(&mut self, request: &Request) -> Result<(), String> {
+        self.wait(ELECTION, |set| {
+            let primary = set.primary()?;
+            primary
+                .entrance_for(request)
+                .map_err(|why| format!("{why}; or make a member here the primary with `rsl transfer`"))?;
+            let answer = primary.command(request)?;
+            Ok(answer.map_or_else(|| Step::Waits("the primary changes".to_owned()), |_| Step::Done(())))
+        })
+    }
+
+    /// Repeats `step` until it is done, and shows what it waits for.
+    pub(super) fn wait<T>(
+        &mut self,
+        limit: Duration,
+        mut step: impl FnMut(&mut Set) -> Result<Step<T>, String>,
+    ) -> Result<T, String> {
+        let (begun, limit) = (Instant::now(), limit.min(self.timeout));
+        let mut shown = begun;
+        loop {
+            match step(self)? {
+                Step::Done(result) => return Ok(result),
+                Step::Waits(why) if begun.elapsed() >= limit => {
+                    return Err(format!("after {} s: {why}", limit.as_secs_f64()));
+                }
+                Step::Waits(why) if shown.elapsed() >= PROGRESS => {
+                    self.progress(format_args!("waiting: {why}"));
+                    shown = Instant::now();
+                }
+                Step::Waits(_) => {}
+            }
+            std::thread::sleep(LOOK);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Queries replicas, legacy or new, for their status and for their set.
+//!
+//! The query is a StatusQuery in version 1, which every replica can read. It changes nothing.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::net::SocketAddrV4;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use rsl_core::format::{CheckpointHeader, PAGE};
+use rsl_core::net::address::{real, stand_in};
+use rsl_core::net::admin::{self, Way};
+use rsl_core::net::hosts::HEAD_START;
+use rsl_core::net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
+use rsl_core::replica::Tls;
+use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::wire::admin::{Description, Request};
+use rsl_core::wire::{Announcement, Header, Message, StatusResponse};
+
+use crate::common::text_input::values::resolve;
+
+/// The maximum number of replicas queried concurrently.
+const AT_A_TIME: usize = 16;
+/// A port that is silent for this long may be a packet port.
+const SILENCE: Duration = Duration::from_millis(500);
+/// The longest checkpoint header that is read for its members.
+const MAX_HEADER: u64 = 256 << 20;
+
+/// A replica's response. A legacy replica sends no announcement.
+pub(crate) type Answer = (StatusResponse, Option<Announcement>);
+
+/// Runs `ask` for every item, several at a time, and returns the results in order.
+pub(crate) fn for_all<T: Sync, A: Send>(
+    items: &[T],
+    ask: impl Fn(&T) -> Result<A, String> + Sync,
+) -> Vec<Result<A, String>> {
+    let mut answers = Vec::with_capacity(items.len());
+    for some in items.chunks(AT_A_TIME) {
+        std::thread::scope(|scope| {
+            let ask = &ask;
+            let start = |item| std::thread::Builder::new().spawn_scoped(scope, move || ask(item));
+            answers.extend(some.iter().map(start).collect::<Vec<_>>().into_iter().map(|thread| {
+                let thread = thread.map_err(|error| format!("no thread to ask it: {error}"))?;
+                thread.join().unwrap_or_else(|_| Err("the query failed unexpectedly".to_owned()))
+            }));
+        });
+    }
+    answers
+}
+
+/// Queries every replica and returns the answers in the order of `names`.
+pub(crate) fn ask_all(names: &[String], timeout: Duration) -> Vec<Result<Answer, String>> {
+    for_all(names, |name| find(name, timeout).map(|(_, answer)| answer))
+}
+
+/// Queries the replica at `HOST:PORT`, and returns its learn port too. The port may be its packet port, if the learn port is the
+/// next one.
+pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
+    let addresses = resolve(name)?;
+    let addresses = addresses.iter().map(|address| SocketAddrV4::new(stand_in(address.ip()), address.port()));
+    find_among(addresses, timeout).unwrap_or_else(|| Err(format!("{name} has no address")))
+}
+
+/// Takes the first answer at any of these addresses, or else the error of the first address. One that is silent delays the next one
+/// only a little.
+fn find_among(
+    addresses: impl Iterator<Item = SocketAddrV4>,
+    timeout: Duration,
+) -> Option<Result<(SocketAddrV4, Answer), String>> {
+    let ((sender, results), mut errors) = (mpsc::channel(), BTreeMap::new());
+    let mut note = |(place, result): (usize, Result<_, String>)| {
+        result.map_err(|error| errors.insert(place, error)).ok()
+    };
+    for (place, address) in addresses.enumerate() {
+        let sender = sender.clone();
+        // Nobody waits for it when another address has answered.
+        let asking =
+            std::thread::Builder::new().spawn(move || drop(sender.send((place, find_at(address, timeout)))));
+        if let Err(error) = asking {
+            return Some(Err(format!("no thread to ask it: {error}")));
+        }
+        if let Some(found) = results.recv_timeout(HEAD_START).ok().and_then(&mut note) {
+            return Some(Ok(found));
+        }
+    }
+    drop(sender);
+    let found = results.iter().find_map(note);
+    found.map(Ok).or_else(|| errors.into_values().next().map(Err))
+}
+
+fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
+    let query = Message::StatusQuery(header(Decree::ZERO));
+    let ((sender, receiver), first) = (mpsc::channel(), query.clone());
+    // Nobody waits for it when the next port has answered.
+    let asking = std::thread::Builder::new()
+        .spawn(move || drop(sender.send(status_announced(given, &first, timeouts(timeout)))));
+    asking.map_err(|error| format!("no thread to ask it: {error}"))?;
+    let answer = match receiver.recv_timeout(SILENCE) {
+        Ok(answer) => answer,
+        Err(_) => {
+            let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
+            // A legacy replica does not say which its packet port is.
+            let is_meant = |(_, own): &Answer| own.is_none_or(|own| own.rsl_port == given.port());
+            let other = status_announced(next, &query, timeouts(SILENCE)).ok().filter(is_meant);
+            match (receiver.try_recv(), other) {
+                (Ok(answer @ Ok(_)), _) | (Ok(answer), None) => answer,
+                (_, Some(other)) => return Ok((next, other)),
+                (Err(_), None) => receiver.recv().unwrap_or(Err(LearnError::NoAnswer(given))),
+            }
+        }
+    };
+    // Without an answer, nothing tells which of the replica's two ports the user has given.
+    answer.map(|answer| (given, answer)).map_err(|error| match error {
+        LearnError::Io { error, .. } if error.kind() == std::io::ErrorKind::TimedOut => {
+            format!("port {}: no answer in time; it hangs, or this is its packet port", real(given))
+        }
+        LearnError::Io { error, .. } => format!("port {}: {error}", real(given)),
+        error => error.to_string(),
+    })
+}
+
+fn header(decree: Decree) -> Header {
+    Header::new(ProtocolVersion::V1, MemberId::EMPTY, decree, 1, Ballot::EMPTY)
+}
+
+const fn timeouts(timeout: Duration) -> LearnTimeouts {
+    LearnTimeouts { connect: timeout, send: timeout, receive: timeout }
+}
+
+/// `HOST:PORT` of a member's learn port.
+pub(crate) fn learn_address(node: &Node) -> String {
+    format!("{}:{}", host(node), node.effective_learn_port())
+}
+
+/// The address of a member, or else its name.
+pub(crate) fn host(node: &Node) -> String {
+    match String::from_utf8_lossy(node.host()) {
+        _ if !node.ip.is_unspecified() => node.ip.to_string(),
+        ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
+        name => name.into_owned(),
+    }
+}
+
+/// Whether a replica describes its set, and takes the other requests of tools.
+pub(crate) fn describes((_, announcement): &Answer) -> bool {
+    announcement.is_some_and(|announcement| announcement.features & Announcement::OPERATIONS != 0)
+}
+
+/// Asks a replica for its description.
+pub(crate) fn describe(way: Way<'_>, timeout: Duration) -> Result<Description, String> {
+    match admin::ask(way, &Request::Describe, timeout).map_err(|error| error.to_string())?.0 {
+        rsl_core::wire::admin::Answer::Description(description) => Ok(*description),
+        rsl_core::wire::admin::Answer::Failed(why) => Err(why),
+        other => Err(format!("unexpected answer {other:?}")),
+    }
+}
+
+/// The description of a replica at its learn port, if it gives one.
+pub(crate) fn describe_at(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> Option<Description> {
+    describes(answer).then(|| describe(Way::Port(port, &Tls::process()), timeout).ok()).flatten()
+}
+
+/// The members in the checkpoint of a replica, if they are those of its present configuration. Legacy has no other way to tell them.
+pub(crate) fn members_in_checkpoint(
+    port: SocketAddrV4,
+    status: &StatusResponse,
+    timeout: Duration,
+) -> Option<MemberSet> {
+    let request = Message::FetchCheckpoint(header(status.log.checkpointed_decree));
+    let mut stream = learn::open(port, &request, timeouts(timeout), &LearnCanceller::default()).ok()?;
+    let mut bytes = Vec::new();
+    (&mut stream).take(PAGE).read_to_end(&mut bytes).ok()?;
+    let length = CheckpointHeader::length_from(&bytes.clone().into(), MAX_HEADER).ok()?;
+    stream.take(length.checked_sub(PAGE)?).read_to_end(&mut bytes).ok()?;
+    let configuration = CheckpointHeader::decode(&bytes.into()).ok()?.configuration?;
+    (configuration.number == status.header.configuration).then(|| (*configuration.members).clone())
+}
+
+/// The protocol version in force. Only this library marks a vote as one of version 7, which its messages do not name otherwise.
+pub(crate) fn version((status, announcement): &Answer) -> u16 {
+    if announcement.is_some() && status.header.payload != 0 { 7 } else { status.header.version.number() }
+}
+
+/// The name of a role number [WIRE-96].
+pub(crate) fn role(number: u32) -> String {
+    match number {
+        0 => "inactive".to_owned(),
+        1 => "primary".to_owned(),
+        2 => "secondary".to_owned(),
+        3 => "preparing".to_owned(),
+        4 => "initializing".to_owned(),
+        other => format!("unknown ({other})"),
+    }
+}

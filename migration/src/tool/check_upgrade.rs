@@ -1,0 +1,458 @@
+//! `rsl check-upgrade`: checks whether this library can take over a legacy replica's directory, and
+//! whether a rollback is possible. Read-only.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use rsl_core::format::{LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE};
+use rsl_core::storage::tools::journal_problem;
+use rsl_core::storage::{
+    IdentityAtStart, LegacyBarrier, Note, OsDisk, PlannedStart, Takeover, difference, read_promise,
+};
+use rsl_core::types::{Ballot, ProtocolVersion};
+use serde_json::json;
+
+use crate::common::output;
+use crate::tool::inspect::checkpoint::CheckpointView;
+use crate::tool::inspect::dir::WorkingDir;
+use crate::tool::inspect::legacy::{LegacyRestart, Outcome};
+use crate::tool::inspect::log::{Entry, Found};
+use crate::tool::inspect::restart::{Members, Restart, VOUCH, refusal, shortfall};
+use crate::tool::inspect::survey::{Show, require_directory, survey};
+
+/// Bytes in a mebibyte.
+const MIB: u64 = 1 << 20;
+/// A legacy primary builds batches up to this size, regardless of the message limit [HARD-559].
+const LEGACY_BATCH: u64 = 10 * MIB;
+/// The maximum overhead of a PrepareAccepted around its vote, including the packet header.
+const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 16;
+
+/// Check whether this library can take over a legacy replica's member directory, and whether a way back exists.
+///
+/// Reads only; stop the process first. Exit code 0: it can, and there is no danger; 1: it cannot, or there is a
+/// danger, with one line for each reason; 2: the directory cannot be read.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The member directory.
+    dir: PathBuf,
+    /// The message limit of the replicas in MiB (m_maxMessageSizeMB), the smallest if they differ.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=4095))]
+    max_message_size_mb: u64,
+    /// The start gives no member set: the files must contain it.
+    #[arg(long)]
+    no_members: bool,
+    /// One JSON object instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+/// The results of the check.
+#[derive(Debug, Default)]
+struct Report {
+    /// The state in which this library would start; `None` if it would not.
+    start: Option<Start>,
+    /// How a legacy replica would react to the directory as it is: `started`, `init_failed` or `process_exits`.
+    legacy: String,
+    /// The changes to the files when this library starts.
+    changes: Vec<String>,
+    /// Why a legacy replica could not continue after this library has run. Empty if a rollback is
+    /// possible.
+    no_way_back: Vec<String>,
+    /// Problems to solve before the upgrade.
+    dangers: Vec<String>,
+    /// Informational findings that need no action.
+    notes: Vec<String>,
+    /// The highest protocol version in the files.
+    version: u16,
+    /// A replica runs in the directory.
+    in_use: bool,
+}
+
+/// The state in which a replica starts.
+#[derive(Debug)]
+struct Start {
+    executed: u64,
+    accepted: u64,
+    promised: Ballot,
+    checkpoint: Option<u64>,
+    configuration: u32,
+}
+
+impl Args {
+    /// Runs the check. The exit code says whether the directory can be taken over.
+    #[must_use]
+    pub fn run(self) -> ExitCode {
+        let result = self.check().and_then(|report| {
+            let mut out = output::Lines(output::Stdout);
+            if self.json {
+                writeln!(out, "{}", report.json())?
+            } else {
+                report.write(&mut out)?
+            }
+            Ok(report.ok())
+        });
+        match result {
+            Ok(true) => ExitCode::SUCCESS,
+            Ok(false) => ExitCode::from(1),
+            Err(error) => {
+                output::print_error(format_args!("rsl check-upgrade: {}: {error}", self.dir.display()));
+                ExitCode::from(2)
+            }
+        }
+    }
+
+    fn check(&self) -> io::Result<Report> {
+        require_directory(&self.dir)?;
+        let mut seen = Seen::default();
+        let (_, damage) = survey(&self.dir, &mut seen)?;
+        let dir = WorkingDir::open(&self.dir)?;
+        let members = if self.no_members { Members::NotPassed } else { Members::Assumed };
+        let restart = Restart::of(&dir, &members)?;
+        let mut report = Report {
+            legacy: restart.legacy.outcome.name().to_owned(),
+            version: seen.version,
+            notes: damage.lines,
+            ..Report::default()
+        };
+        if let Ok(start) = restart.start() {
+            report.notes.extend(ends_at_checkpoint(start));
+            report.start = Some(Start::of(start));
+            report.changes = changes(&dir, start);
+            report.no_way_back = way_back(&restart.legacy, start, &dir);
+            report.changes.extend(Takeover::find(&OsDisk, &self.dir)?.iter().map(ToString::to_string));
+            let shortfall = shortfall(&dir)?;
+            // Earlier releases have left no guard in an empty directory.
+            let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
+            let is_unguarded =
+                is_empty && start.relearn.is_none() && matches!(restart.identity, IdentityAtStart::Kept(_));
+            report
+                .no_way_back
+                .extend((shortfall.is_some() || is_unguarded).then(|| LegacyBarrier::Learning.to_string()));
+            report.dangers.extend(shortfall.map(|note| {
+                format!("this library starts, but does not vote before the other members have made up for this: {note}. {VOUCH}")
+            }));
+        }
+        report.no_way_back.splice(0..0, guard(&dir, restart.start().ok()));
+        if let Some(why) = difference(&OsDisk, &self.dir) {
+            report.notes.retain(|note| *note != why);
+            report.dangers.push(why);
+        }
+        if let IdentityAtStart::Kept(identity) = &restart.identity {
+            report.notes.push(format!(
+                "this library has last run here as member {}: any other member of the set learns before it votes",
+                identity.member
+            ));
+        }
+        report.in_use = is_in_use(&dir);
+        if let Some(problem) = journal_problem(&OsDisk, &self.dir) {
+            // The logs alone do not determine the state after a start.
+            report.start = None;
+            report.notes.retain(|note| *note != problem);
+            report.dangers.push(problem);
+        }
+        report.dangers.extend(refusal(&dir, &restart.ours));
+        for note in &restart.ours.notes {
+            let text = match note.clause() {
+                Some(clause) => format!("{note} [{clause}]"),
+                None => note.to_string(),
+            };
+            // These notes mean that acknowledged data may be lost, or that a legacy replica would
+            // trust a damaged checkpoint header. The other notes mean no loss.
+            if matches!(
+                note,
+                Note::DamagedTail { .. }
+                    | Note::HistoryEnds { .. }
+                    | Note::RecordsBeyondTorn { .. }
+                    | Note::CheckpointSkipped { clause: Some("HARD-68"), .. }
+            ) {
+                report.dangers.push(text);
+            } else {
+                report.notes.push(text);
+            }
+        }
+        report.dangers.extend(message_limit(self.max_message_size_mb, seen.largest_vote));
+        Ok(report)
+    }
+}
+
+impl Start {
+    fn of(start: &PlannedStart) -> Start {
+        Start {
+            executed: start.executed.0,
+            accepted: start.accepted.decree().0,
+            promised: start.promised,
+            checkpoint: start.checkpoint.map(|checkpoint| checkpoint.decree.0),
+            configuration: start.voting_configuration.number,
+        }
+    }
+}
+
+/// Lists the changes that this library makes to the files when it starts.
+fn changes(dir: &WorkingDir, start: &PlannedStart) -> Vec<String> {
+    let mut changes =
+        vec![format!("{LOCK_FILE} and {OWNER_FILE} are written; a legacy replica ignores them")];
+    if let Some(names) = dir.temp.as_ref().filter(|names| !names.is_empty()) {
+        changes
+            .push(format!("{} unfinished files in Temp are deleted, as a legacy replica does", names.len()));
+    }
+    if let Some(decree) = start.new_log {
+        changes.push(format!("{decree}.log is started"));
+    }
+    for log in &start.logs {
+        let path = dir.log(log.name.0);
+        let size = path.metadata().map_or(0, |found| found.len());
+        if size > log.len {
+            changes.push(format!(
+                "{}.log: {} bytes after its last complete record are cut off",
+                log.name,
+                size - log.len
+            ));
+        }
+    }
+    changes
+}
+
+/// Lists the reasons why a legacy replica could not continue from this directory. This library
+/// writes the same formats, so the answer still holds at a later rollback unless the protocol
+/// version changes.
+fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> Vec<String> {
+    let mut reasons = Vec::new();
+    if dir.is_guarded() {
+        // A legacy replica stops at the guard file, and `guard` already reports that.
+        return reasons;
+    }
+    if legacy.outcome != Outcome::Started {
+        let why = legacy.notes.join("; ");
+        reasons.push(format!("a legacy replica does not start here now ({}): {why}", legacy.outcome.name()));
+        return reasons;
+    }
+    let (accepted, theirs) = (start.accepted.decree().0, legacy.state.accepted.decree.0);
+    if theirs != accepted {
+        reasons.push(format!(
+            "a legacy replica finds log entries through decree {theirs}, this library {accepted}"
+        ));
+    }
+    if legacy.state.promised != start.promised {
+        reasons.push(format!(
+            "a legacy replica finds the promise {}, this library {}",
+            legacy.state.promised, start.promised
+        ));
+    }
+    let (number, theirs) = (start.voting_configuration.number, legacy.state.configuration);
+    if theirs != number {
+        reasons.push(format!("a legacy replica finds configuration {theirs}, this library {number}"));
+    }
+    if read_promise(&OsDisk, &dir.path).is_ok_and(|promise| promise.promised > legacy.state.promised) {
+        reasons.push(format!("{PROMISE_FILE} holds a promise that a legacy replica does not read"));
+    }
+    reasons
+}
+
+/// Explains why the guard file exists, or why it should.
+fn guard(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<String> {
+    let found = LegacyBarrier::find(&OsDisk, &dir.path);
+    match (found.map(|found| found.or(start.and_then(LegacyBarrier::in_history))), dir.is_guarded()) {
+        (Ok(Some(why)), true) => {
+            Some(format!("{LEGACY_GUARD_FILE} keeps a legacy replica from starting: {why}"))
+        }
+        (Ok(Some(why)), false) => Some(format!("a legacy replica must not start here: {why}")),
+        (Ok(None), true) => Some(format!(
+            "{LEGACY_GUARD_FILE} keeps a legacy replica from starting, but is no longer needed; the next start of this library \
+             removes it, and so does `rsl convert DIR --leave-journal`"
+        )),
+        (Err(error), true) => Some(format!(
+            "{LEGACY_GUARD_FILE} keeps a legacy replica from starting; cannot tell why: {error}"
+        )),
+        (Ok(None) | Err(_), false) => None,
+    }
+}
+
+/// Whether a process has the lock of this library or, where the system shows that, has a log open. A legacy program takes no lock.
+fn is_in_use(dir: &WorkingDir) -> bool {
+    let is_locked = |lock: fs::File| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+    let entries =
+        |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_open = |log: PathBuf| {
+        let mut descriptors = entries("/proc".into()).flat_map(|process| entries(process.join("fd")));
+        descriptors.any(|descriptor| fs::read_link(descriptor).is_ok_and(|file| file == log))
+    };
+    fs::File::open(dir.path.join(LOCK_FILE)).is_ok_and(is_locked)
+        || dir.logs.last().is_some_and(|log| dir.log(*log).canonicalize().is_ok_and(is_open))
+}
+
+/// Returns a note if no log follows the checkpoint. Either it was just copied, or its logs were
+/// lost.
+fn ends_at_checkpoint(start: &PlannedStart) -> Option<String> {
+    let checkpoint = start.checkpoint.as_ref()?.decree.0;
+    (checkpoint > 0 && start.accepted.decree().0 <= checkpoint + 1).then(|| {
+        format!(
+            "no log continues after checkpoint {checkpoint}: normal right after a copy, otherwise the votes accepted \
+             since then are lost"
+        )
+    })
+}
+
+/// Lists the dangers of a message limit that is too small [HARD-558] [HARD-559].
+fn message_limit(limit_mib: u64, largest_vote: u64) -> Vec<String> {
+    let limit = limit_mib * MIB;
+    let mut dangers = Vec::new();
+    if largest_vote + ENVELOPE > limit {
+        dangers.push(format!(
+            "the log holds a vote of {largest_vote} bytes, more than the message limit of {limit_mib} MiB allows: no \
+             replica can become primary with it; set m_maxMessageSizeMB to at least {} on every replica, legacy ones \
+             too [HARD-558]",
+            (largest_vote + ENVELOPE).div_ceil(MIB)
+        ));
+    }
+    if limit < LEGACY_BATCH + ENVELOPE {
+        dangers.push(format!(
+            "with a message limit of {limit_mib} MiB a legacy primary can batch small requests into a vote that no \
+             replica accepts; set m_maxMessageSizeMB to at least {} on every replica while one is legacy [HARD-559]",
+            (LEGACY_BATCH + ENVELOPE).div_ceil(MIB)
+        ));
+    }
+    dangers
+}
+
+impl Report {
+    fn ok(&self) -> bool {
+        self.start.is_some() && self.dangers.is_empty()
+    }
+
+    fn json(&self) -> serde_json::Value {
+        let start = self.start.as_ref().map(|start| {
+            json!({
+                "executed": start.executed,
+                "maxAcceptedDecree": start.accepted,
+                "maxBallot": [start.promised.id, start.promised.member.to_string()],
+                "checkpointedDecree": start.checkpoint,
+                "configNumber": start.configuration,
+            })
+        });
+        json!({
+            "ok": self.ok(),
+            "takeOver": self.start.is_some(),
+            "start": start,
+            "legacy": self.legacy,
+            "wayBack": self.start.is_some() && self.no_way_back.is_empty(),
+            "noWayBack": self.no_way_back,
+            "changes": self.changes,
+            "dangers": self.dangers,
+            "notes": self.notes,
+            "version": self.version,
+            "inUse": self.in_use,
+        })
+    }
+
+    fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        if self.in_use {
+            writeln!(
+                out,
+                "WARNING      the directory is in use, so this may be out of date: stop the process, and check again"
+            )?;
+        }
+        match &self.start {
+            Some(start) => {
+                writeln!(out, "take over    yes{}", if self.ok() { "" } else { ", but see DANGER below" })?;
+                writeln!(out, "  executed   through decree {}", start.executed)?;
+                writeln!(out, "  accepted   through decree {}", start.accepted)?;
+                writeln!(out, "  promised   ballot {}", start.promised)?;
+                match start.checkpoint {
+                    Some(decree) => writeln!(out, "  checkpoint {decree}.codex")?,
+                    None => writeln!(out, "  checkpoint none")?,
+                }
+                writeln!(out, "  configuration {}", start.configuration)?;
+            }
+            None => writeln!(out, "take over    no")?,
+        }
+        writeln!(out, "legacy now   {}", self.legacy.replace('_', " "))?;
+        let open = self.start.is_some() && self.no_way_back.is_empty();
+        if open {
+            writeln!(
+                out,
+                "way back     open, as long as the old program supports the protocol version in force (now {})",
+                self.version
+            )?;
+        } else {
+            writeln!(out, "way back     closed")?;
+        }
+        for (title, lines) in [
+            ("no way back", &self.no_way_back),
+            ("on disk", &self.changes),
+            ("note", &self.notes),
+            ("DANGER", &self.dangers),
+        ] {
+            for line in lines {
+                writeln!(out, "{title:<12} {line}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The maximum vote size and protocol version found in the files.
+#[derive(Debug, Default)]
+struct Seen {
+    largest_vote: u64,
+    version: u16,
+}
+
+impl Show for Seen {
+    fn log(&mut self, _: &str, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+    fn entry(&mut self, entry: &Entry) -> io::Result<()> {
+        if let Found::Record(record) = &entry.found {
+            self.largest_vote = self.largest_vote.max(record.raw.length.into());
+            self.version = self.version.max(record.version);
+        }
+        Ok(())
+    }
+    fn log_end(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+    fn checkpoint(&mut self, _: &str, view: &CheckpointView) -> io::Result<()> {
+        if let Some(checkpoint) = &view.checkpoint {
+            self.version = self.version.max(checkpoint.version.number());
+        }
+        Ok(())
+    }
+    fn defunct(&mut self, _: &str, _: &[u8], _: u32) -> io::Result<()> {
+        Ok(())
+    }
+    fn temp(&mut self, _: &str, _: &[String]) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The page has the list that the guard and this command use.
+    #[test]
+    fn the_manual_lists_what_closes_the_way_back() {
+        let row = |(reason, remedy)| format!("| {reason} | {remedy} |\n");
+        let table: String = LegacyBarrier::KINDS.iter().map(|kind| row(kind.texts())).collect();
+        let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/UPGRADING.md")).unwrap();
+        assert!(
+            page.contains(&format!("|---|---|\n{table}\n")),
+            "docs/UPGRADING.md needs these rows:\n{table}"
+        );
+    }
+
+    /// A message limit that is too small is reported before the upgrade [HARD-558] [HARD-559].
+    #[test]
+    fn a_limit_below_a_vote_or_a_legacy_batch_is_dangerous() {
+        assert!(message_limit(100, 5000).is_empty());
+        assert!(message_limit(11, LEGACY_BATCH).is_empty());
+        let small = message_limit(10, 5000);
+        assert!(small.len() == 1 && small[0].contains("at least 11") && small[0].contains("HARD-559"));
+        let vote = message_limit(20, 20 * MIB);
+        assert!(vote.len() == 1 && vote[0].contains("at least 21") && vote[0].contains("HARD-558"));
+        assert!(message_limit(20, 20 * MIB - ENVELOPE).is_empty(), "it fits exactly");
+        assert_eq!(message_limit(1, 3 * MIB).len(), 2);
+    }
+}

@@ -1,0 +1,246 @@
+//! Lists the commands of a `Replicated` service in the logs of a directory, one on each line.
+
+use std::fmt::Write as _;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use rsl_core::node::replicated::{Kind, Request, RequestId, Time, load_head};
+use rsl_core::storage::tools::{journal_problem, read_chosen, without_history};
+use rsl_core::storage::{CheckpointReader, Disk, Listing, OsDisk};
+use rsl_core::types::{CommandPosition, Decree, Escaped};
+use rsl_core::wire::Vote;
+use serde_json::{Value, json};
+
+use super::json::add_exact;
+use crate::common::text_input::Moment;
+
+/// So many bytes of each command are shown in a list.
+const SHOWN: usize = 256;
+/// The first time that RFC 3339 cannot write.
+const YEAR_10000: Time = Time(253_402_300_800_000_000);
+
+/// The options that list commands.
+#[derive(Debug, clap::Args)]
+#[group(id = "listing", conflicts_with_all = ["members", "no_members"])]
+pub(super) struct Selection {
+    /// List the commands of a `Replicated` service in a directory instead: position, time of the batch (UTC), whether the logs prove
+    /// it chosen, kind, client and number, size, and the first 256 bytes. Exit code 1: some of them cannot be listed.
+    #[arg(long)]
+    commands: bool,
+    /// List the commands from this position (17.3), decree (17) or time (2026-03-14T14:02:00Z) on.
+    #[arg(long, value_name = "POSITION|TIME")]
+    from: Option<Moment>,
+    /// List the commands before this position, decree or time.
+    #[arg(long, value_name = "POSITION|TIME")]
+    until: Option<Moment>,
+    /// Show the command at this position (17.3), with all its bytes.
+    #[arg(long, value_name = "POSITION", conflicts_with_all = ["from", "until"])]
+    at: Option<CommandPosition>,
+}
+
+/// A request in the logs.
+struct Entry<'a> {
+    position: CommandPosition,
+    /// The time of its batch, which is the one that the application sees.
+    time: Time,
+    is_chosen: bool,
+    bytes: &'a [u8],
+}
+
+impl Selection {
+    pub(super) const fn is_given(&self) -> bool {
+        self.commands || self.from.is_some() || self.until.is_some() || self.at.is_some()
+    }
+
+    /// Writes the selected commands, and then the problems. Returns whether there are none.
+    pub(super) fn write(&self, dir: &Path, as_json: bool, mut out: impl Write) -> io::Result<bool> {
+        let listing = Listing::read(&OsDisk, dir)?;
+        let shown = if self.at.is_some() { usize::MAX } else { SHOWN };
+        let (mut written, mut count) = (write!(out, "{}", if as_json { "{\"commands\":[" } else { "" }), 0);
+        let mut problems = self.read(dir, &listing, &mut |entry| {
+            if written.is_ok() {
+                written = if as_json {
+                    write!(out, "{}\n{}", if count == 0 { "" } else { "," }, Escaped(entry.to_json(shown)))
+                } else {
+                    writeln!(out, "{}", Escaped(entry.to_line(shown)))
+                };
+            }
+            count += 1;
+        });
+        written?;
+        problems.extend(self.at.filter(|_| count == 0).map(|at| format!("the logs have no command at {at}")));
+        if as_json {
+            writeln!(out, "\n],\"problems\":{}}}", Escaped(json!(problems)))?;
+        } else {
+            problems.iter().try_for_each(|problem| writeln!(out, "! {}", Escaped(problem)))?;
+        }
+        out.flush().map(|()| problems.is_empty())
+    }
+
+    fn bounds(&self) -> (Option<Moment>, Option<Moment>) {
+        let single = |at: CommandPosition| (Some(Moment::Position(at)), Some(Moment::Position(at.next())));
+        self.at.map_or((self.from, self.until), single)
+    }
+
+    /// Calls `each` with the selected requests in their order. Returns the problems.
+    fn read(&self, dir: &Path, listing: &Listing, each: &mut dyn FnMut(Entry<'_>)) -> Vec<String> {
+        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        let (from, until) = self.bounds();
+        let decree_of = |moment| if let Some(Moment::Position(at)) = moment { Some(at.decree) } else { None };
+        let (first, limit) =
+            (decree_of(from).unwrap_or_default(), decree_of(until).unwrap_or(Decree(u64::MAX)));
+        // The time of a batch depends on those before it, so the reading begins with the oldest log.
+        let (mut time, mut has_time) = (Time::default(), false);
+        let mut take = |vote: &Vote, is_chosen| {
+            let before = vote.decree().previous();
+            if listing.checkpoints.contains(&before) {
+                time = saved_time(&dir.join(Listing::checkpoint_name(before))).unwrap_or(time);
+            }
+            time = time.after(vote);
+            has_time |= time > Time::default();
+            for (index, bytes) in (0..).zip(vote.request_slices()) {
+                let entry = Entry {
+                    position: CommandPosition { decree: vote.decree(), index },
+                    time,
+                    is_chosen,
+                    bytes,
+                };
+                if from.is_none_or(|from| !entry.is_before(from))
+                    && until.is_none_or(|until| entry.is_before(until))
+                {
+                    each(entry);
+                }
+            }
+        };
+        let mut problems = Vec::from_iter(without_history(&OsDisk, dir));
+        // After a gap or damage, the logs can be followed again from the next log or checkpoint on.
+        let logs = listing.logs.iter().map(|name| Decree(name.0.saturating_sub(1)));
+        let starts = logs.clone().chain(listing.checkpoints.iter().copied());
+        let mut start = logs.min();
+        while let Some(after) = start {
+            let end = read_chosen(&disk, dir, after, limit, &mut |vote| take(vote, true));
+            let Some(problem) = end.problem else {
+                end.unproved.iter().for_each(|vote| take(vote, false));
+                problems.extend(journal_problem(&OsDisk, dir).filter(|_| end.last < limit));
+                break;
+            };
+            start = starts.clone().filter(|start| *start > after && *start >= end.last).min();
+            match start {
+                Some(next) if next == end.last || next < first => {}
+                Some(next) => {
+                    problems.push(format!("decrees {} to {next} are not listed: {problem}", end.last.next()))
+                }
+                None => problems.push(format!("no decree after {} is listed: {problem}", end.last)),
+            }
+        }
+        if !has_time && [from, until].iter().any(|moment| matches!(moment, Some(Moment::Time(_)))) {
+            problems.push("the requests in these logs carry no time".to_owned());
+        }
+        problems
+    }
+}
+
+/// The time in a checkpoint. That of a state on disk has none.
+fn saved_time(checkpoint: &Path) -> Option<Time> {
+    load_head(&mut CheckpointReader::open(&OsDisk, checkpoint).ok()?).ok().map(|(_, _, time)| time)
+}
+
+impl Entry<'_> {
+    fn is_before(&self, moment: Moment) -> bool {
+        match moment {
+            Moment::Position(position) => self.position < position,
+            Moment::Time(time) => self.time < time,
+        }
+    }
+
+    /// The name of its kind, its client, and the bytes for the application.
+    fn parts(&self) -> (String, Option<RequestId>, &[u8]) {
+        let Ok(Request { kind, command, .. }) = Request::parse(self.bytes) else {
+            return ("unknown".to_owned(), None, self.bytes);
+        };
+        match kind {
+            Kind::Numbered(id) | Kind::Checked(id) => ("once".to_owned(), Some(id), command),
+            Kind::Keyed(key) => (format!("key={:016x}", key.hash[0].swap_bytes()), None, command),
+            Kind::Check { .. } => ("check".to_owned(), None, command),
+            Kind::Version(version) => (format!("version={version}"), None, command),
+            Kind::Agreed(agreed) => {
+                (format!("digest={}:{:016x}", agreed.decree, agreed.digest), None, command)
+            }
+            Kind::ResetTime => ("reset-time".to_owned(), None, command),
+            Kind::Skip(position) => (format!("skip={position}"), None, command),
+            other => (format!("{other:?}").to_lowercase(), None, command),
+        }
+    }
+
+    fn time_text(&self) -> Option<String> {
+        match self.time {
+            Time(0) => None,
+            time if time < YEAR_10000 => Some(humantime::format_rfc3339_micros(time.system()).to_string()),
+            Time(micros) => Some(format!("{micros}us")),
+        }
+    }
+
+    fn to_line(&self, shown: usize) -> String {
+        let (kind, id, command) = self.parts();
+        format!(
+            "{:<10} {} {:<8} {kind:<10} {} {}B {}{}",
+            self.position.to_string(),
+            self.time_text().as_deref().unwrap_or("-"),
+            if self.is_chosen { "chosen" } else { "unproved" },
+            id.map_or_else(|| "-".to_owned(), |id| format!("client={},number={}", id.client, id.number)),
+            command.len(),
+            as_text(&command[..command.len().min(shown)]),
+            if command.len() > shown { "..." } else { "" }
+        )
+    }
+
+    fn to_json(&self, shown: usize) -> Value {
+        let (kind, id, command) = self.parts();
+        let head = &command[..command.len().min(shown)];
+        let mut value = json!({
+            "position": self.position.to_string(),
+            "time": self.time_text(),
+            "chosen": self.is_chosen,
+            "kind": kind,
+            "client": id.map(|id| id.client),
+            "number": id.map(|id| id.number),
+            "len": command.len(),
+            "text": as_text(head),
+            "hex": hex::encode(head),
+        });
+        add_exact(&mut value);
+        value
+    }
+}
+
+/// UTF-8 stays as it is, and other bytes become `\xff` and so on.
+fn as_text(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        for byte in chunk.invalid() {
+            // A string takes everything.
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_bytes_and_times_can_be_shown() {
+        let entry =
+            |time, bytes| Entry { position: CommandPosition::default(), time, is_chosen: false, bytes };
+        let words = |entry: Entry<'_>| entry.to_line(3).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(words(entry(Time(0), b"\x7f\xff")), "0.0 - unproved unknown - 2B \x7f\\xff");
+        assert_eq!(
+            words(entry(YEAR_10000, b"\0abcd")),
+            "0.0 253402300800000000us unproved command - 4B abc..."
+        );
+        assert!(words(entry(Time(YEAR_10000.0 - 1), b"\x02")).contains("9999-12-31T23:59:59.999999Z"));
+    }
+}

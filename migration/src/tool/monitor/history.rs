@@ -1,0 +1,201 @@
+//! The recent status samples of all replicas.
+
+use std::collections::VecDeque;
+use std::net::ToSocketAddrs as _;
+use std::time::{Duration, Instant};
+
+use rsl_core::types::MemberSet;
+use rsl_core::wire::admin::Description;
+
+use crate::tool::ask::{self, Answer};
+
+/// The number of samples kept: ten minutes at the default interval.
+const MOST_SAMPLES: usize = 300;
+
+/// The role numbers of a StatusResponse [WIRE-96].
+pub(super) const INACTIVE: u32 = 0;
+pub(super) const PRIMARY: u32 = 1;
+pub(super) const SECONDARY: u32 = 2;
+
+/// The status that one replica reported.
+#[derive(Clone, Debug)]
+pub(super) struct Said {
+    pub(super) member: String,
+    /// The number of its role.
+    pub(super) role: u32,
+    pub(super) decree: u64,
+    pub(super) ballot: u32,
+    pub(super) ballot_of: String,
+    pub(super) configuration: u32,
+    pub(super) version: u16,
+    /// The first decree in its log.
+    pub(super) log_from: u64,
+    /// The decree and size of its newest checkpoint.
+    pub(super) checkpoint: Option<(u64, u64)>,
+    /// The set that it belongs to, once its members have agreed on it. Legacy replicas do not know it.
+    pub(super) set: Option<String>,
+    pub(super) is_legacy: bool,
+    /// Why it does not take part. Only this release tells.
+    pub(super) unready: Option<String>,
+    pub(super) is_described: bool,
+}
+
+impl Said {
+    pub(super) fn new(answer: &Answer, description: Option<&Description>) -> Said {
+        let (status, announcement) = answer;
+        let header = &status.header;
+        let log = &status.log;
+        Said {
+            member: header.member.to_string(),
+            role: status.state,
+            decree: header.decree.0,
+            ballot: header.ballot.id,
+            ballot_of: header.ballot.member.to_string(),
+            configuration: header.configuration,
+            version: ask::version(answer),
+            log_from: log.min_decree_in_log.0,
+            checkpoint: (log.checkpointed_decree.0 > 0)
+                .then_some((log.checkpointed_decree.0, log.checkpoint_size)),
+            set: announcement.and_then(|announcement| announcement.claim.settled).map(|set| set.to_string()),
+            is_legacy: announcement.is_none(),
+            is_described: description.is_some(),
+            unready: description.map(|said| said.unready.clone()).filter(|why| !why.is_empty()),
+        }
+    }
+}
+
+/// The answers of all replicas at one time, in the order of their addresses.
+#[derive(Clone, Debug)]
+pub(super) struct Sample {
+    pub(super) at: Instant,
+    pub(super) replicas: Vec<Result<Said, String>>,
+}
+
+impl Sample {
+    /// The replicas that answered.
+    pub(super) fn answered(&self) -> impl Iterator<Item = &Said> {
+        self.replicas.iter().filter_map(|replica| replica.as_ref().ok())
+    }
+
+    /// The newest decree that any replica knows.
+    pub(super) fn newest(&self) -> u64 {
+        self.answered().map(|said| said.decree).max().unwrap_or(0)
+    }
+}
+
+/// Strips the address from an error message, because every view shows it already.
+pub(super) fn reason(error: String) -> String {
+    let with_address = error.strip_prefix("learn port ").or_else(|| error.strip_prefix("port "));
+    let without_address = with_address.and_then(|rest| rest.split_once(": "));
+    without_address.map(|(_, reason)| reason.to_owned()).unwrap_or(error)
+}
+
+/// Whether `HOST:PORT` is one of `others`, as it is written or resolved.
+fn is_among(address: &str, others: &[String]) -> bool {
+    let resolved = |name: &str| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
+    let own = resolved(address);
+    others.iter().any(|other| other == address || resolved(other).iter().any(|found| own.contains(found)))
+}
+
+/// The replicas' addresses and their most recent samples.
+#[derive(Debug)]
+pub(super) struct History {
+    pub(super) addresses: Vec<String>,
+    pub(super) samples: VecDeque<Sample>,
+    /// The id that each address has given last, however long ago.
+    pub(super) ids: Vec<Option<String>>,
+    /// The members, if a replica has told them.
+    pub(super) members: Option<MemberSet>,
+    /// So many addresses were named. Those after them are of the other members.
+    named: usize,
+}
+
+impl History {
+    pub(super) fn new(addresses: Vec<String>) -> History {
+        let named = addresses.len();
+        History { ids: vec![None; named], addresses, samples: VecDeque::new(), members: None, named }
+    }
+
+    /// Watches these members too, in the place of earlier ones that were not named.
+    pub(super) fn follow(&mut self, members: MemberSet) {
+        let entry = |node| (ask::learn_address(node), Some(node.id.to_string()));
+        let entries: Vec<_> = members.nodes.iter().map(entry).collect();
+        for place in (self.named..self.addresses.len()).rev() {
+            if !entries.contains(&(self.addresses[place].clone(), self.ids[place].clone())) {
+                self.addresses.remove(place);
+                self.ids.remove(place);
+                self.samples.iter_mut().for_each(|sample| drop(sample.replicas.remove(place)));
+            }
+        }
+        for (node, (address, id)) in members.nodes.iter().zip(entries) {
+            if self.ids.contains(&id) {
+                continue;
+            }
+            let ports = [address.clone(), format!("{}:{}", ask::host(node), node.rsl_port)];
+            let is_named =
+                |place: &usize| self.ids[*place].is_none() && is_among(&self.addresses[*place], &ports);
+            if let Some(place) = (0..self.named).find(is_named) {
+                self.ids[place] = id;
+                continue;
+            }
+            self.addresses.push(address);
+            self.ids.push(id);
+            self.samples
+                .iter_mut()
+                .for_each(|sample| sample.replicas.push(Err("it was not asked yet".to_owned())));
+        }
+        self.members = Some(members);
+    }
+
+    /// The places of all replicas but those known to have no vote.
+    pub(super) fn voters(&self) -> impl Iterator<Item = usize> {
+        let without = self.members.iter().flat_map(|set| &set.nodes).filter(|node| !node.is_voting());
+        let without: Vec<_> = without.map(|node| Some(node.id.to_string())).collect();
+        (0..self.ids.len()).filter(move |place| !without.contains(&self.ids[*place]))
+    }
+
+    /// The id and the address at a place.
+    pub(super) fn name(&self, place: usize) -> String {
+        let address = &self.addresses[place];
+        self.ids[place].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
+    }
+
+    pub(super) fn add(&mut self, sample: Sample) {
+        if self.samples.len() == MOST_SAMPLES {
+            self.samples.pop_front();
+        }
+        for (id, replica) in self.ids.iter_mut().zip(&sample.replicas) {
+            if let Ok(said) = replica {
+                *id = Some(said.member.clone());
+            }
+        }
+        self.samples.push_back(sample);
+    }
+
+    pub(super) fn last(&self) -> Option<&Sample> {
+        self.samples.back()
+    }
+
+    /// How long `holds` has been true without interruption, up to the latest sample.
+    pub(super) fn since(&self, holds: impl Fn(&Sample) -> bool) -> Duration {
+        let Some(last) = self.last() else { return Duration::ZERO };
+        let first = self.samples.iter().rev().take_while(|sample| holds(sample)).last();
+        first.map_or(Duration::ZERO, |first| last.at - first.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_loses_its_address_and_nothing_else() {
+        for (error, expected) in [
+            ("port 127.0.0.1:4000: Connection refused", "Connection refused"),
+            ("learn port [::1]:4001: bad answer: too short", "bad answer: too short"),
+            ("no thread to ask it: out of memory", "no thread to ask it: out of memory"),
+        ] {
+            assert_eq!(reason(error.to_owned()), expected);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! `rsl monitor`: polls the status of legacy and new replicas without changing anything on them.
+
+mod advice;
+mod health;
+mod history;
+mod swap;
+mod terminal;
+mod web;
+
+use std::io::IsTerminal as _;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rsl_core::types::Decree;
+
+use crate::common::output;
+use crate::common::text_input::values::{duration, listen_address};
+use crate::common::tls::TlsArgs;
+use crate::tool::ask;
+use history::{History, Said, Sample, reason};
+
+/// Watch a set of replicas, old or new: who leads, who lags, and what to do about it.
+///
+/// Each HOST:PORT is a member's learn port or packet port. The other members are added as far as the set tells them. In a
+/// terminal the view is renewed until `q` is typed. With --listen it is a web page, which also has /metrics for
+/// Prometheus, so that legacy replicas get metrics without being touched.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Members of the set.
+    #[arg(required = true, value_name = "HOST:PORT", value_delimiter = ',')]
+    replicas: Vec<String>,
+    /// The time between two looks at the replicas, such as 2s or 500ms.
+    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = duration(Duration::from_millis(200)..=Duration::from_secs(3600)))]
+    interval: Duration,
+    /// Serve a web page and /metrics at this address, such as 127.0.0.1:9465. There is no authentication.
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
+    listen: Option<SocketAddr>,
+    /// Say whether one replica may be stopped now and swapped for another version: exit code 0, or 1 with the reasons.
+    #[arg(long, conflicts_with = "listen")]
+    ready_for_swap: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+/// The timeout for polling one replica.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Args {
+    /// Monitors the replicas until the user quits.
+    pub(crate) fn run(self) -> ExitCode {
+        if let Err(why) = self.tls.apply_with_environment() {
+            output::print_error(format_args!("rsl monitor: {why}"));
+            return ExitCode::from(2);
+        }
+        let history = Arc::new(Mutex::new(History::new(self.replicas.clone())));
+        let mut watcher = Watcher { history: Arc::clone(&history), source: None };
+        let interval = self.interval;
+        watcher.look();
+        if self.ready_for_swap {
+            return judge(watcher, interval);
+        }
+        let looking = std::thread::Builder::new().spawn(move || {
+            // This thread runs until the process exits.
+            loop {
+                std::thread::sleep(interval);
+                watcher.look();
+            }
+        });
+        let shown = match self.listen {
+            _ if looking.is_err() => looking.map(drop),
+            Some(address) => web::serve(address, history),
+            None if std::io::stdout().is_terminal() => terminal::show(&history),
+            None => {
+                output::print(terminal::plain(&history.lock()));
+                return ExitCode::SUCCESS;
+            }
+        };
+        match shown {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                output::print_error(format_args!("rsl monitor: {error}"));
+                ExitCode::FAILURE
+            }
+        }
+    }
+}
+
+/// Decides whether the set is ready for a swap. It looks at least twice, and until every member has advanced.
+fn judge(mut watcher: Watcher, interval: Duration) -> ExitCode {
+    let (begun, history) = (Instant::now(), Arc::clone(&watcher.history));
+    let mut reasons = swap::obstacles(&history.lock());
+    let stalls = loop {
+        std::thread::sleep(interval);
+        watcher.look();
+        let history = history.lock();
+        let found: Vec<String> =
+            swap::obstacles(&history).into_iter().filter(|new| !reasons.contains(new)).collect();
+        reasons.extend(found);
+        let stalls = swap::stalls(&history);
+        if begun.elapsed() >= swap::ADVANCE || (reasons.is_empty() && stalls.is_empty()) {
+            break stalls;
+        } else if !reasons.is_empty() {
+            break Vec::new();
+        }
+    };
+    reasons.extend(stalls);
+    let is_ready = reasons.is_empty();
+    output::print_line(if is_ready {
+        "ready: any one replica may be stopped and swapped; secondaries first"
+    } else {
+        "not ready:"
+    });
+    reasons.iter().for_each(|reason| output::print_line(format_args!("  {reason}")));
+    if history.lock().members.is_none() {
+        output::print_line(
+            "note: no replica can tell the present members, so this holds only if all of them were named",
+        );
+    }
+    if is_ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Adds samples to a history.
+struct Watcher {
+    history: Arc<Mutex<History>>,
+    /// The configuration, and the newest checkpoint, at which the members were last looked for.
+    source: Option<(u32, Decree)>,
+}
+
+impl Watcher {
+    /// Asks every replica, and once more if they tell of further members.
+    fn look(&mut self) {
+        if self.sample() {
+            self.sample();
+        }
+    }
+
+    /// Returns whether the addresses have changed.
+    fn sample(&mut self) -> bool {
+        let addresses = self.history.lock().addresses.clone();
+        let answers = ask::for_all(&addresses, |name| {
+            let (port, answer) = ask::find(name, TIMEOUT)?;
+            Ok((ask::describe_at(port, &answer, TIMEOUT), port, answer))
+        });
+        let said = |(description, _, answer): &(Option<_>, _, _)| Said::new(answer, description.as_ref());
+        let replicas =
+            answers.iter().map(|answer| answer.as_ref().map(said).map_err(|why| reason(why.clone())));
+        self.history.lock().add(Sample { at: Instant::now(), replicas: replicas.collect() });
+
+        let answered =
+            || answers.iter().flatten().map(|(description, port, (status, _))| (description, *port, status));
+        let source = answered()
+            .map(|(.., status)| (status.header.configuration, status.log.checkpointed_decree))
+            .max();
+        let Some((configuration, _)) = source else { return false };
+        let earlier = std::mem::replace(&mut self.source, source);
+        if earlier.is_none_or(|(number, _)| number != configuration) {
+            self.history.lock().members = None;
+        } else if self.history.lock().members.is_some() {
+            return false;
+        }
+        let described = answered().filter_map(|(description, ..)| description.as_ref());
+        let told = described
+            .filter(|said| said.configuration == configuration)
+            .map(|said| said.members.clone())
+            .next();
+        let saved = || {
+            let current = answered()
+                .filter(|(.., status)| earlier != source && status.header.configuration == configuration);
+            current.filter_map(|(_, port, status)| ask::members_in_checkpoint(port, status, TIMEOUT)).next()
+        };
+        let Some(members) = told.or_else(saved).filter(|members| !members.nodes.is_empty()) else {
+            return false;
+        };
+        let mut history = self.history.lock();
+        history.follow(members);
+        history.addresses != addresses
+    }
+}

@@ -1,0 +1,243 @@
+//! The monitor's terminal view.
+
+use std::io;
+use std::time::Duration;
+
+use indicatif::HumanBytes;
+use parking_lot::Mutex;
+use ratatui::Frame;
+use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
+use ratatui::layout::{Constraint, Layout};
+use ratatui::style::{Color, Modifier, Style};
+use ratatui::text::Line;
+use ratatui::widgets::{Block, Borders, Paragraph, Wrap};
+use rsl_core::types::Escaped;
+
+use super::advice::{Advice, Urgency, advice};
+use super::health::{State, health};
+use super::history::{History, PRIMARY, SECONDARY};
+use super::swap::against_swap;
+use crate::tool::ask::role;
+
+/// The interval between redraws and keyboard polls.
+const FRAME: Duration = Duration::from_millis(250);
+
+const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "version", "log from", "checkpoint"];
+/// What a replica without a log gives as its first decree.
+const NO_LOG: u64 = i64::MAX.unsigned_abs();
+/// The number of columns that even a narrow terminal shows.
+const ESSENTIAL: usize = 3;
+/// The width that plain text aims at.
+const PLAIN_WIDTH: usize = 80;
+
+/// Shows the set until `q`, Escape or Ctrl-C is typed.
+pub(super) fn show(history: &Mutex<History>) -> io::Result<()> {
+    let mut terminal = ratatui::try_init()?;
+    let ended = loop {
+        if let Err(error) = terminal.draw(|frame| draw(frame, &history.lock())) {
+            break Err(error);
+        }
+        match event::poll(FRAME).and_then(|typed| if typed { event::read().map(Some) } else { Ok(None) }) {
+            Ok(Some(Event::Key(key))) if key.kind == KeyEventKind::Press => {
+                let interrupt =
+                    key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
+                if interrupt || matches!(key.code, KeyCode::Char('q' | 'Q') | KeyCode::Esc) {
+                    break Ok(());
+                }
+            }
+            Ok(_) => {}
+            Err(error) => break Err(error),
+        }
+    };
+    ratatui::try_restore()?;
+    ended
+}
+
+/// The table of replicas. The first row has the headings.
+struct Cells {
+    /// The cells of each row, and the replica's role number if it has answered.
+    rows: Vec<(Vec<String>, Option<u32>)>,
+}
+
+impl Cells {
+    fn of(history: &History) -> Cells {
+        let mut rows = vec![(HEADINGS.map(str::to_owned).to_vec(), None)];
+        let Some(now) = history.last() else { return Cells { rows } };
+        for ((address, id), replica) in history.addresses.iter().zip(&history.ids).zip(&now.replicas) {
+            let mut cells = vec![address.clone(), id.clone().unwrap_or_else(|| "?".to_owned())];
+            match replica {
+                // The advice says why.
+                Err(_) => cells.push("no answer".to_owned()),
+                Ok(said) => cells.extend([
+                    role(said.role),
+                    said.decree.to_string(),
+                    (now.newest() - said.decree).to_string(),
+                    format!("{}{}", said.version, if said.is_legacy { ", legacy" } else { "" }),
+                    if said.log_from == NO_LOG { "none".to_owned() } else { said.log_from.to_string() },
+                    said.checkpoint.map_or_else(
+                        || "none".to_owned(),
+                        |(decree, size)| format!("{decree} ({})", HumanBytes(size)),
+                    ),
+                ]),
+            }
+            let cells = cells.iter().map(|cell| Escaped(cell).to_string()).collect();
+            rows.push((cells, replica.as_ref().ok().map(|said| said.role)));
+        }
+        Cells { rows }
+    }
+
+    fn widths(&self) -> Vec<usize> {
+        let width = |column| {
+            self.rows
+                .iter()
+                .filter_map(|(cells, _)| cells.get(column))
+                .map(|cell: &String| Line::raw(cell).width())
+                .max()
+        };
+        (0..).map_while(width).collect()
+    }
+
+    /// The width of the table with `gap` between its columns.
+    fn width(&self, gap: usize) -> usize {
+        self.widths().iter().map(|width| width + gap).sum::<usize>() - gap
+    }
+
+    /// Leaves out what matters least until the table fits: the size of the checkpoint, then whole columns from the right. A number
+    /// that is cut off would read as another one.
+    fn shorten(&mut self, width: usize) {
+        if self.width(1) > width {
+            for cell in self.rows.iter_mut().filter_map(|(cells, _)| cells.get_mut(HEADINGS.len() - 1)) {
+                cell.truncate(cell.find(" (").unwrap_or(cell.len()));
+            }
+        }
+        for columns in (ESSENTIAL..HEADINGS.len()).rev() {
+            if self.width(1) > width {
+                self.rows.iter_mut().for_each(|(cells, _)| cells.truncate(columns));
+            }
+        }
+    }
+
+    /// The rows as text, with wide gaps if they fit into `width`.
+    fn lines(&self, width: usize) -> impl Iterator<Item = (String, Option<u32>)> {
+        let (widths, gap) = (self.widths(), if self.width(2) <= width { 2 } else { 1 });
+        self.rows.iter().map(move |(cells, role)| {
+            let padded = |(cell, width): (&String, &usize)| {
+                cell.clone() + &" ".repeat(width + gap - Line::raw(cell).width())
+            };
+            (cells.iter().zip(&widths).map(padded).collect::<String>().trim_end().to_owned(), *role)
+        })
+    }
+}
+
+fn verdict(history: &History) -> String {
+    match against_swap(history).first() {
+        None => "one replica may be stopped and swapped".to_owned(),
+        Some(reason) => format!("do not stop a replica now: {}", Escaped(reason)),
+    }
+}
+
+fn draw(frame: &mut Frame<'_>, history: &History) {
+    let health = health(history);
+    let (text, colour) = match health.state {
+        State::Healthy => (Color::Black, Color::Green),
+        State::Degraded => (Color::Black, Color::Yellow),
+        State::Down => (Color::White, Color::Red),
+    };
+    let style = Style::new().fg(text).bg(colour).add_modifier(Modifier::BOLD);
+    let headline = Paragraph::new(Escaped(&health.text).to_string()).style(style).wrap(Wrap { trim: true });
+    let width = usize::from(frame.area().width).max(1);
+    let mut cells = Cells::of(history);
+    cells.shorten(width);
+    let height = |lines: usize| Constraint::Length(u16::try_from(lines).unwrap_or(u16::MAX));
+    let [top, _, table, list, keys] = Layout::vertical([
+        height(health.text.len().div_ceil(width)),
+        height(1),
+        height(cells.rows.len() + 1),
+        Constraint::Fill(1),
+        height(1),
+    ])
+    .areas(frame.area());
+    frame.render_widget(headline, top);
+    let row = |(place, (text, role))| {
+        let style = match role {
+            _ if place == 0 => Style::new().add_modifier(Modifier::BOLD),
+            Some(PRIMARY) => Style::new().fg(Color::Green),
+            Some(SECONDARY) => Style::new(),
+            Some(_) => Style::new().fg(Color::Yellow),
+            None => Style::new().fg(Color::Red),
+        };
+        Line::styled::<String, _>(text, style)
+    };
+    frame.render_widget(Paragraph::new(cells.lines(width).enumerate().map(row).collect::<Vec<_>>()), table);
+    let advice = advice(history);
+    let mut lines: Vec<Line<'_>> = advice.iter().map(line).collect();
+    lines.push(Line::from(verdict(history)));
+    let block = Block::new().borders(Borders::TOP).title("advice ");
+    frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: true }).block(block), list);
+    frame.render_widget(Line::from("q ends"), keys);
+}
+
+fn line(advice: &Advice) -> Line<'_> {
+    let colour = match advice.urgency {
+        Urgency::Alarm => Color::Red,
+        Urgency::Warning => Color::Yellow,
+        Urgency::Note => Color::Reset,
+    };
+    Line::styled(format!("{}: {}", advice.urgency, Escaped(&advice.text)), Style::new().fg(colour))
+}
+
+/// Renders the view as plain text, for output that is not a terminal. It has all columns, and no control characters.
+pub(super) fn plain(history: &History) -> String {
+    let mut lines = vec![Escaped(&health(history).text).to_string(), String::new()];
+    lines.extend(Cells::of(history).lines(PLAIN_WIDTH).map(|(text, _)| text));
+    lines.push(String::new());
+    lines.extend(advice(history).iter().map(|advice| line(advice).to_string()));
+    lines.push(verdict(history));
+    lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    use super::super::advice::tests::{history, said};
+    use super::*;
+
+    #[test]
+    fn five_members_of_which_two_are_down_fit_into_80_by_24() {
+        let sample = |down: u32| {
+            let replica = |id: u32| {
+                let mut said =
+                    said(&id.to_string(), if id == 101 { PRIMARY } else { SECONDARY }, 9_876_543_210)?;
+                (said.log_from, said.checkpoint) = (9_876_000_000, Some((9_876_500_000, 5 << 30)));
+                if id > 105 - down { Err("Connection refused (os error 111)".to_owned()) } else { Ok(said) }
+            };
+            (101..=105).map(replica).collect()
+        };
+        let mut history = history(vec![sample(0), sample(2)]);
+        history.addresses = (101..=105).map(|id| format!("192.168.100.{id}:20001")).collect();
+        let mut terminal = Terminal::new(TestBackend::new(80, 24)).unwrap();
+        let screen = terminal.draw(|frame| draw(frame, &history)).unwrap().buffer.clone();
+        assert_eq!(screen[(0, 0)].bg, Color::Yellow);
+        let shown: String =
+            (0..24).flat_map(|y| (0..80).map(move |x| (x, y))).map(|at| screen[at].symbol()).collect();
+        for text in [shown, plain(&history)] {
+            let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(
+                text.starts_with(
+                    "degraded: 3 of 5 members up, primary is 101; one more failure stops the set"
+                ),
+                "{text}"
+            );
+            for part in [
+                "192.168.100.103:20001 103 secondary 9876543210 0 6, legacy 9876000000",
+                "192.168.100.105:20001 105 no answer",
+                "105 at 192.168.100.105:20001 does not answer (Connection refused (os error 111)): start it again, or check its learn port",
+                "do not stop a replica now",
+            ] {
+                assert!(text.contains(part), "{part}: {text}");
+            }
+        }
+    }
+}

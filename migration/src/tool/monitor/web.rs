@@ -1,0 +1,222 @@
+//! The monitor's web page, and Prometheus metrics for replicas that export none themselves.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::State;
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::response::{Html, IntoResponse, Json};
+use axum::{Router, routing::get};
+use parking_lot::Mutex;
+use prometheus_client::encoding::prometheus_text;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use serde_json::{Value, json};
+
+use super::advice::advice;
+use super::health::health;
+use super::history::{History, PRIMARY, Said};
+use super::swap::against_swap;
+use crate::common::output;
+use crate::tool::ask::role;
+
+type Shared = Arc<Mutex<History>>;
+
+/// The content security policy. The page needs no external resources, so it allows none.
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
+                      img-src data:";
+
+/// Serves the page until the process ends.
+pub(super) fn serve(address: SocketAddr, history: Shared) -> io::Result<()> {
+    // The server needs the timer to pause after a failed accept, usually for lack of file descriptors.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+    runtime.block_on(async {
+        let listener = tokio::net::TcpListener::bind(address).await?;
+        output::announce(format_args!("http://{}/", listener.local_addr()?));
+        let routes = Router::new()
+            .route("/", get(page))
+            .route("/state", get(state))
+            .route("/metrics", get(metrics))
+            .with_state(history);
+        axum::serve(listener, routes).await
+    })
+}
+
+async fn page() -> impl IntoResponse {
+    ([(CONTENT_SECURITY_POLICY, POLICY)], Html(include_str!("page.html")))
+}
+
+/// Serves the data that the page displays, as JSON.
+async fn state(State(history): State<Shared>) -> impl IntoResponse {
+    let history = history.lock();
+    let replicas: Vec<Value> = match history.last() {
+        None => Vec::new(),
+        Some(now) => {
+            let named = history.addresses.iter().zip(&history.ids).zip(&now.replicas);
+            named
+                .map(|((address, id), replica)| replica_state(address, id.as_deref(), replica, now.newest()))
+                .collect()
+        }
+    };
+    let now = Instant::now();
+    let samples: Vec<Value> = history
+        .samples
+        .iter()
+        .map(|sample| {
+            let newest = sample.newest();
+            let seen = |replica: &Result<Said, String>| match replica {
+                Ok(said) => json!([said.role, newest - said.decree]),
+                Err(_) => Value::Null,
+            };
+            json!({
+                "ago": now.duration_since(sample.at).as_secs_f64(),
+                "newest": newest,
+                "replicas": sample.replicas.iter().map(seen).collect::<Vec<_>>(),
+            })
+        })
+        .collect();
+    let advice: Vec<Value> = advice(&history)
+        .into_iter()
+        .map(|advice| json!({ "urgency": advice.urgency.to_string(), "text": advice.text }))
+        .collect();
+    let against = against_swap(&history);
+    let health = health(&history);
+    let body = json!({
+        "health": { "state": health.state.to_string(), "text": health.text },
+        "replicas": replicas,
+        "samples": samples,
+        "advice": advice,
+        "againstSwap": against,
+    });
+    ([(CACHE_CONTROL, "no-store")], Json(body))
+}
+
+fn replica_state(address: &str, id: Option<&str>, replica: &Result<Said, String>, newest: u64) -> Value {
+    match replica {
+        Err(why) => json!({ "address": address, "member": id, "error": why }),
+        Ok(said) => json!({
+            "address": address,
+            "member": said.member,
+            "role": role(said.role),
+            "decree": said.decree.to_string(),
+            "lag": newest - said.decree,
+            "ballot": format!("{} of {}", said.ballot, said.ballot_of),
+            "configuration": said.configuration,
+            "version": said.version,
+            "legacy": said.is_legacy,
+            "logFrom": said.log_from.to_string(),
+            "checkpoint": said.checkpoint.map(|(decree, size)| json!([decree.to_string(), size])),
+        }),
+    }
+}
+
+async fn metrics(State(history): State<Shared>) -> impl IntoResponse {
+    ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], metrics_text(&history.lock()))
+}
+
+type Labels = Vec<(&'static str, String)>;
+
+/// Renders the replicas' status as Prometheus metrics.
+fn metrics_text(history: &History) -> String {
+    let mut registry = Registry::with_prefix("rsl_monitor");
+    let mut gauge = |name: &str, help: &str| {
+        let family = Family::<Labels, Gauge>::default();
+        registry.register(name, help, family.clone());
+        family
+    };
+    let up = gauge("up", "1 if the replica answers");
+    let primary = gauge("primary", "1 if the replica says that it is primary");
+    let stable = gauge("stable", "1 if the replica is primary or secondary");
+    let decree = gauge("decree", "The newest decree that the replica has accepted");
+    let lag = gauge("lag_decrees", "The distance to the newest decree that any replica knows");
+    let ballot = gauge("ballot", "The number of its ballot");
+    let configuration = gauge("configuration", "The number of its configuration");
+    let version = gauge("protocol_version", "The protocol version that it speaks");
+    let log_from = gauge("log_first_decree", "The first decree in its log");
+    let checkpoint = gauge("checkpoint_decree", "The decree of its newest checkpoint");
+    let size = gauge("checkpoint_bytes", "The size of its newest checkpoint");
+    let swap = gauge("ready_for_swap", "1 if one replica may be stopped for a swap");
+    swap.get_or_create(&Vec::new()).set(against_swap(history).is_empty().into());
+    let Some(now) = history.last() else { return written(&registry) };
+    for (address, replica) in history.addresses.iter().zip(&now.replicas) {
+        let labels = vec![("address", address.clone())];
+        up.get_or_create(&labels).set(replica.is_ok().into());
+        let Ok(said) = replica else { continue };
+        let set = |family: &Family<Labels, Gauge>, value: u64| {
+            family.get_or_create(&labels).set(i64::try_from(value).unwrap_or(i64::MAX));
+        };
+        set(&primary, (said.role == PRIMARY).into());
+        set(&stable, (said.role == PRIMARY || said.role == super::history::SECONDARY).into());
+        set(&decree, said.decree);
+        set(&lag, now.newest() - said.decree);
+        set(&ballot, said.ballot.into());
+        set(&configuration, said.configuration.into());
+        set(&version, said.version.into());
+        set(&log_from, said.log_from);
+        if let Some((decree, bytes)) = said.checkpoint {
+            set(&checkpoint, decree);
+            set(&size, bytes);
+        }
+    }
+    written(&registry)
+}
+
+fn written(registry: &Registry) -> String {
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, registry).expect("writing to a string succeeds");
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::super::history::Sample;
+    use super::*;
+
+    /// Finds the metric names that start with `rsl_`, and strips histogram suffixes.
+    fn names(text: &str) -> impl Iterator<Item = &str> {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        words.filter(|word| word.starts_with("rsl_")).map(|word| {
+            let endings = ["_bucket", "_sum", "_count"];
+            endings.iter().find_map(|ending| word.strip_suffix(ending)).unwrap_or(word)
+        })
+    }
+
+    /// An alert or a dashboard that uses a missing metric would fail silently.
+    #[test]
+    fn alerts_and_dashboard_use_metrics_that_exist() {
+        let said = Said {
+            member: "1".to_owned(),
+            role: PRIMARY,
+            decree: 1,
+            ballot: 1,
+            ballot_of: "1".to_owned(),
+            configuration: 1,
+            version: 6,
+            log_from: 0,
+            checkpoint: Some((1, 1)),
+            set: None,
+            is_legacy: true,
+            unready: None,
+            is_described: false,
+        };
+        let mut history = History::new(vec!["host:1".to_owned()]);
+        history.add(Sample { at: Instant::now(), replicas: vec![Ok(said)] });
+        let known = rsl_core::metrics::text() + &metrics_text(&history);
+        let known: Vec<&str> =
+            known.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring");
+        for file in ["rules.yml", "dashboard.json"] {
+            let text = std::fs::read_to_string(directory.join(file)).unwrap();
+            let used: Vec<&str> = names(&text).collect();
+            assert!(used.len() > 10, "{file}: {used:?}");
+            for name in used {
+                assert!(known.contains(&name), "{file}: there is no {name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! `rsl recover`: builds a new replica set from the survivors of one that has permanently lost its
+//! majority.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rsl_core::format::{PROGRESS_FILE, Progress, Promise};
+use rsl_core::replica::{PrivateDisk, make_private};
+use rsl_core::storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
+use rsl_core::storage::{Disk, OsDisk, PlannedStart, Survivor};
+use rsl_core::types::{Decree, Node};
+
+use crate::common::output;
+use crate::common::text_input::values::warn_about;
+use crate::tool::convert::List;
+use crate::tool::inspect::dir::WorkingDir;
+use crate::tool::inspect::legacy::is_host_directory;
+use crate::tool::inspect::restart::is_usable;
+use crate::tool::inspect::store;
+use crate::tool::inspect::survey::require_directory;
+
+/// Make a new replica set from the directories that are left after a majority was lost for good.
+///
+/// Looks at the directories, says what each one has, and chooses the one that knows most. With --members and --into it makes
+/// a directory for each member of a new set: the same state, new members, and a new set identity, so that replicas of this
+/// library never accept an old member that returns. Each is checked as a start would read it. The old directories stay as
+/// they are. A state on disk is not copied: the output names the store that each new member needs. Without --into, or with
+/// --dry-run, nothing is written. Exit code 0: done; 1: no directory can be used, or the new members cannot be given; 2: a directory
+/// cannot be read.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The member directories that are left.
+    #[arg(required = true, value_name = "DIR")]
+    directories: Vec<PathBuf>,
+    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
+    #[arg(long, value_name = "LIST", requires = "into")]
+    members: Option<List>,
+    /// Where the new directories are made, one for each member, named after its id. It must not contain them yet.
+    #[arg(long, value_name = "DIR", requires = "members")]
+    into: Option<PathBuf>,
+    /// Say what would be done, and write nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Args {
+    /// Runs the recovery. The exit code says whether the new set can be started.
+    #[must_use]
+    pub fn run(self) -> ExitCode {
+        match self.recover() {
+            Ok(true) => ExitCode::SUCCESS,
+            Ok(false) => ExitCode::from(1),
+            Err(error) => {
+                output::print_error(format_args!("rsl recover: {error}"));
+                ExitCode::from(2)
+            }
+        }
+    }
+
+    fn recover(&self) -> io::Result<bool> {
+        let mut survivors = Vec::new();
+        for path in &self.directories {
+            match look_at(path).map_err(|error| named(path, &error))? {
+                Ok(survivor) => {
+                    let start = survivor.start();
+                    let accepted = start.accepted.position();
+                    output::print_line(format_args!(
+                        "{}: accepted decree {} under ballot {}, executes up to {}",
+                        path.display(),
+                        accepted.decree,
+                        accepted.ballot.id,
+                        start.executed
+                    ));
+                    survivors.push(survivor);
+                }
+                Err(why) => output::print_line(format_args!("{}: cannot be used: {why}", path.display())),
+            }
+        }
+        let best = match choose_survivor(&OsDisk, &survivors) {
+            Ok(best) => best,
+            Err(why) => {
+                let label = if why == NoChoice::NoSurvivor { "" } else { "problem  " };
+                output::print_line(format_args!("{label}{why}"));
+                return Ok(false);
+            }
+        };
+        let last = best.start().accepted.decree();
+        survivors.iter().for_each(|survivor| warn_about_losses(survivor, last));
+        output::print_line("");
+        output::print_line(format_args!("The new set continues from {}.", best.path().display()));
+        output::print_line(format_args!(
+            "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
+             Decree {last} itself counts as accepted by the set, although it may not have been."
+        ));
+        if let Some(position) = store::needed_by(best.path(), best.start()) {
+            output::print_line(format_args!(
+                "The state is on disk, and no directory holds it. Each new member needs a copy of the store that belongs to {}, \
+                 at {position} or later. Copy it while its service is stopped, and keep the original.",
+                best.path().display()
+            ));
+        }
+        let (Some(List(nodes)), Some(into)) = (&self.members, &self.into) else {
+            output::print_line("Nothing was written: --members and --into make the new set.");
+            return Ok(true);
+        };
+        if let Some(problem) = best.problem(nodes) {
+            output::print_line(format_args!("problem  {problem}"));
+            return Ok(false);
+        }
+        warn_about(nodes);
+        self.warn_about_old_addresses(best.start(), nodes);
+        if self.dry_run {
+            output::print_line("Nothing was written, because of --dry-run.");
+            return Ok(true);
+        }
+        make_set(best, nodes, into)
+    }
+
+    /// Warns if a new member reuses an old id or address, because a returning legacy member does
+    /// not check set identities.
+    fn warn_about_old_addresses(&self, start: &PlannedStart, nodes: &[Node]) {
+        let old = &start.voting_configuration.members.nodes;
+        for node in nodes {
+            let same_address = |other: &&Node| other.ip == node.ip && other.rsl_port == node.rsl_port;
+            if old.iter().any(|other| other.id == node.id) || old.iter().find(same_address).is_some() {
+                output::print_line(format_args!(
+                    "Warning: member {} has the id or the address of an old member. A legacy replica that returns there, or \
+                     still has it in its configuration, is not recognised as a member of another set: make sure that none can start.",
+                    node.id
+                ));
+            }
+        }
+    }
+}
+
+/// Warns if a directory shows signs that it once held votes after `last` and has lost them.
+fn warn_about_losses(survivor: &Survivor, last: Decree) {
+    let (path, relearn) = (survivor.path().display(), survivor.start().relearn);
+    if relearn.and_then(Promise::lost_in).is_some() {
+        output::print_line(format_args!(
+            "Warning: {path} was learning what it had lost. It may have acknowledged more than it has now."
+        ));
+    }
+    let missing =
+        relearn.filter(|missing| Promise::lost_in(*missing).is_none()).map(|missing| missing.decree);
+    let progress =
+        fs::read(survivor.path().join(PROGRESS_FILE)).ok().and_then(|bytes| Progress::decode(&bytes.into()));
+    if let Some(held) = missing.max(progress.map(|progress| progress.chosen)).filter(|held| *held > last) {
+        output::print_line(format_args!(
+            "Lost: votes up to decree {held}, which are log entries that {path} had accepted and no longer has."
+        ));
+    }
+}
+
+fn named(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+/// Examines a directory. Returns the state that a replica would start with, or why it would not
+/// start.
+fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
+    require_directory(path)?;
+    let directory = WorkingDir::open(path)?;
+    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), is_host_directory(&directory)?);
+    examine_survivor(&disk, path, &mut |state| is_usable(state, host))
+}
+
+/// Creates the new members' directories.
+fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
+    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
+    create_directories(&*disk, into)?;
+    let stage = tempfile::Builder::new().prefix("recover-").tempdir_in(into)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (set, directories) =
+        NewSet { nodes, into, stage: stage.path(), now }.make(&disk, from, &mut random)?;
+    for directory in directories {
+        make_private(&directory);
+        output::print_line(format_args!("done     {}", directory.display()));
+    }
+    output::print_line("");
+    let with_store = store::needed_by(from.path(), from.start())
+        .map(|_| format!(" together with a copy of the store of {}", from.path().display()))
+        .unwrap_or_default();
+    output::print_line(format_args!(
+        "Copy each directory to its machine{with_store}, and start the members with their new ids and addresses. The set has the \
+         identity {set}."
+    ));
+    Ok(true)
+}
+
+fn random() -> io::Result<[u8; 16]> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(bytes)
+}

@@ -1,0 +1,138 @@
+//! `rsl settings`: the text of `docs/SETTINGS.md`.
+
+use std::process::ExitCode;
+
+use rsl_core::settings::{ALL, Group, Setting};
+
+use crate::common::output;
+
+const HEAD: &str = "# Settings
+
+Every setting has a default. Most services change only settings from the first table. The tables show the defaults for new services.
+`Replicated` uses those defaults. To change a setting, see [How to set them](#how-to-set-them).";
+
+const HOW: &str = r#"## How to set them
+
+| where | how |
+|---|---|
+| environment | Set `RSL_ELECTION_DELAY=3s`. A Rust program must call `Setup::environment` to read such variables. The other languages always read them. A variable overrides the program's value, except for TLS settings. |
+| Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have their own method in `ConfigBuilder` or `Setup`. |
+| `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. C++ has [extra settings](FFI.md#settings-and-the-log), such as `id`. |
+| `Replicated` in C# | Write `"ElectionDelay": "3 s"` into the configuration section that you pass to `AddReplicated`. |
+| C | Call `rsl_machine_set(machine, "election_delay", "3 s")` before `rsl_machine_initialize`. |
+| a state machine in C++ or C# | Call `machine.SetRSLSetting("election_delay", "3 s")` before `Initialize`. |
+| `rsl replica` | Pass `--election-delay 3s`. |
+
+- Letter case, `-` and `_` do not matter in a name, except in the name of an environment variable.
+- A time needs a unit, as in `500 ms`, `3s` or `1 h`. A size is in bytes unless it has a unit, as in `100 MiB`. `MB` means `MiB`.
+- A switch is `on` or `off`. You can also write `off` to disable any setting whose default is "not set" or zero. For a directory that is
+  named `off`, write `./off`.
+- An unknown variable that begins with `RSL_` causes a warning. If a variable has an invalid value, the replica logs an error and ignores
+  the variable. If a TLS variable is invalid, the replica refuses to start.
+- A variable never overrides a `tls_` setting that the program has set. If the program itself turns TLS on, the replica ignores the
+  variables of all `tls_` settings and logs a warning."#;
+
+const PORTED: &str = "A ported service is one that was written for the legacy library. It keeps that library's defaults. In Rust,
+`Setup::new` selects those defaults too. The defaults for new services require a set without legacy members. To select them in Rust, call
+both `Setup::for_new_service` and `ConfigBuilder::for_new_service`. In C++ and C#, call `UseRSLNewServiceDefaults`. With `rsl replica`, pass
+`--new-service`. Once its last legacy member is gone, a ported service can call `UseRSLFastDefaults`. That call selects only the new
+defaults that need no change to your callbacks.
+
+These settings concern callbacks, or members that still run the legacy library.";
+
+/// The headings in their order, each with the text before its table.
+const GROUPS: [(Group, &str, &str); 7] = [
+    (
+        Group::First,
+        "The ten that you may need",
+        "The primary is the member that `Replicated` calls the leader, and the secondaries are its followers.",
+    ),
+    (
+        Group::Tls,
+        "TLS",
+        "The page [TLS](TLS.md) has the details. The tool `rsl` takes the `tls_` settings as flags or environment variables.",
+    ),
+    (Group::Tuning, "Timeouts, limits and alerts", "The defaults suit nearly every service."),
+    (
+        Group::Many,
+        "Many replicas in one process",
+        "These settings matter when one process runs members of many sets.",
+    ),
+    (Group::Ported, "Ported services", PORTED),
+    (
+        Group::Hardware,
+        "Special hardware",
+        "These settings are for persistent memory, RDMA and processors that nothing else uses.",
+    ),
+    (
+        Group::NoEffect,
+        "Settings without effect",
+        "The library accepts these settings so that ported services keep working.",
+    ),
+];
+
+const NAMES: &str = "## Defaults of ported services, and other names
+
+These settings have a different default in ported services, or also have an older name. If you use a name that ends in `Sec`, `MB` or `GB`,
+write the value without a unit.
+
+| name | default of ported services | other name |
+|---|---|---|";
+
+const FOOT: &str = "`rsl settings` prints this page from `rsl-core/src/settings/table.rs`.";
+
+/// List all settings with their defaults and limits, as Markdown.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {}
+
+impl Args {
+    pub(crate) fn run(self) -> ExitCode {
+        page().lines().for_each(output::print_line);
+        ExitCode::SUCCESS
+    }
+}
+
+fn page() -> String {
+    let mut parts = vec![HEAD.to_owned()];
+    for (group, heading, text) in GROUPS {
+        let rows: String = ALL.iter().filter(|setting| setting.group == group).map(row).collect();
+        parts.push(format!(
+            "## {heading}\n\n{text}\n\n| name | default | limits | meaning |\n|---|---|---|---|{rows}"
+        ));
+        parts.extend((group == Group::First).then(|| HOW.to_owned()));
+    }
+    let differs = |setting: &&Setting| setting.for_new_services.is_some() || setting.other_name.is_some();
+    parts.push(ALL.iter().filter(differs).fold(NAMES.to_owned(), |table, setting| table + &names(setting)));
+    parts.push(FOOT.to_owned());
+    parts.join("\n\n")
+}
+
+fn row(setting: &Setting) -> String {
+    let default = match (setting.group, setting.for_new_services) {
+        (Group::Ported, Some(new)) => format!("{}; {new} in new services", setting.default),
+        (_, new) => shown(new.unwrap_or(setting.default)).to_owned(),
+    };
+    let limits = setting.range.map(|(low, high)| format!("{low} to {high}")).unwrap_or_default();
+    format!("\n| `{}` | {default} | {limits} | {} |", setting.name, setting.about())
+}
+
+fn names(setting: &Setting) -> String {
+    let other = setting.other_name.map(|name| format!("`{name}`")).unwrap_or_default();
+    format!("\n| `{}` | {} | {other} |", setting.name, shown(setting.default))
+}
+
+const fn shown(default: &str) -> &str {
+    if default.is_empty() { "not set" } else { default }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_is_up_to_date() {
+        let manual = include_str!("../../../docs/SETTINGS.md");
+        assert!(manual.lines().eq(page().lines()), "run `rsl settings > docs/SETTINGS.md`");
+        assert!(ALL.iter().all(|setting| manual.contains(&setting.about())), "a group has no heading");
+    }
+}

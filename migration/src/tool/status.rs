@@ -1,0 +1,151 @@
+//! `rsl status`: asks replicas, old or new, for their status.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use comfy_table::{Table, presets};
+use rsl_core::types::{Ballot, Escaped};
+use serde_json::{Value, json};
+
+use crate::common::output;
+use crate::common::text_input::values::duration;
+use crate::common::tls::TlsArgs;
+use crate::tool::ask::{Answer, ask_all, role, version};
+use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
+
+/// Ask replicas, old or new, for decree, ballot, role, log, checkpoint and replica set.
+///
+/// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a StatusQuery in
+/// version 1, which every replica can read; it changes nothing. The lines below the table show which replicas belong
+/// to which set; legacy replicas do not know their set. Exit code 1 if a replica does not answer.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The replicas.
+    #[arg(required = true, value_name = "HOST:PORT", value_delimiter = ',')]
+    replicas: Vec<String>,
+    /// How long to wait for each replica, such as 5s or 500ms.
+    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = duration(Duration::from_millis(1)..=Duration::from_secs(3600)))]
+    timeout: Duration,
+    /// Print one JSON object: {"replicas": [...]}.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    tls: TlsArgs,
+}
+
+impl Args {
+    /// Queries all replicas and prints the answers.
+    pub(crate) fn run(self) -> ExitCode {
+        if let Err(why) = self.tls.apply_with_environment() {
+            output::print_error(format_args!("rsl status: {why}"));
+            return ExitCode::from(2);
+        }
+        let answers = ask_all(&self.replicas, self.timeout);
+        let all_answered = answers.iter().all(Result::is_ok);
+        let named = self.replicas.iter().zip(&answers);
+        if self.json {
+            let replicas: Vec<Value> = named.map(|(name, answer)| to_json(name, answer)).collect();
+            output::print_line(json!({ "replicas": replicas }));
+        } else {
+            let mut table = Table::new();
+            table.load_preset(presets::UTF8_FULL_CONDENSED);
+            table.set_header([
+                "replica",
+                "id",
+                "role",
+                "decree",
+                "ballot",
+                "promised",
+                "config",
+                "version",
+                "log from",
+                "checkpoint",
+            ]);
+            let sets = sets(named.clone());
+            for (name, answer) in named.clone() {
+                let cells = match answer {
+                    Ok(answer) => to_row(name, answer),
+                    Err(_) => vec![name.clone(), String::new(), "no answer".to_owned()],
+                };
+                table.add_row(cells.into_iter().map(Escaped));
+            }
+            output::print(&table);
+            for (name, why) in named.filter_map(|(name, answer)| Some((name, answer.as_ref().err()?))) {
+                output::print_line(Escaped(format!("{name} does not answer: {why}")));
+            }
+            for (set, replicas) in sets {
+                output::print_line(format_args!("set {set}: {}", replicas.join(", ")));
+            }
+            let mut announcements = answers.iter().filter_map(|answer| answer.as_ref().ok()?.1.as_ref());
+            if announcements.any(|announcement| announcement.claim.settled.is_none()) {
+                NO_IDENTITY.iter().for_each(output::print_line);
+            }
+        }
+        if all_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+}
+
+/// Groups the replicas by the set identity that they report.
+fn sets<'a>(
+    answers: impl Iterator<Item = (&'a String, &'a Result<Answer, String>)>,
+) -> BTreeMap<String, Vec<&'a str>> {
+    let mut sets: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (name, answer) in answers {
+        if let Ok((_, Some(announcement))) = answer {
+            sets.entry(claim_text(&announcement.claim)).or_default().push(name);
+        }
+    }
+    sets
+}
+
+fn to_json(name: &str, answer: &Result<Answer, String>) -> Value {
+    let ballot = |ballot: &Ballot| json!([ballot.id, ballot.member.to_string()]);
+    let answer @ (response, announcement) = match answer {
+        Err(why) => return json!({ "address": name, "error": why }),
+        Ok(answer) => answer,
+    };
+    let mut value = json!({
+        "address": name,
+        "id": response.header.member.to_string(),
+        "role": role(response.state),
+        "decree": response.header.decree.0,
+        "ballot": ballot(&response.header.ballot),
+        "maxBallot": ballot(&response.max_ballot),
+        "configuration": response.header.configuration,
+        "version": version(answer),
+        "lastReceivedAgoMs": response.last_received_ago,
+        "minDecreeInLog": response.log.min_decree_in_log.0,
+        "checkpointedDecree": response.log.checkpointed_decree.0,
+        "checkpointSize": response.log.checkpoint_size,
+    });
+    if let Some(announcement) = announcement {
+        let mut identity = claim_fields(&announcement.claim);
+        identity.insert("directory".into(), announcement.directory.to_string().into());
+        value["identity"] = identity.into();
+    }
+    value
+}
+
+fn to_row(name: &str, answer @ (response, _): &Answer) -> Vec<String> {
+    let header = &response.header;
+    vec![
+        name.to_owned(),
+        header.member.to_string(),
+        role(response.state),
+        header.decree.0.to_string(),
+        ballot_text(&header.ballot),
+        ballot_text(&response.max_ballot),
+        header.configuration.to_string(),
+        version(answer).to_string(),
+        response.log.min_decree_in_log.0.to_string(),
+        match response.log.checkpointed_decree.0 {
+            0 => "none".to_owned(),
+            decree => format!("{decree} ({} bytes)", response.log.checkpoint_size),
+        },
+    ]
+}
+
+fn ballot_text(ballot: &Ballot) -> String {
+    format!("{} {}", ballot.id, ballot.member)
+}
