@@ -1,17 +1,10 @@
-//! Helpers shared by the golden-data tests and by xtask.
+//! Helpers shared by the tests of this package and of `migration`.
 
-pub mod c_header;
-mod consent;
-pub mod csharp;
 pub mod damage;
-pub mod golden;
-pub mod header_names;
-pub mod managed;
-pub mod native;
 pub mod probes;
 pub mod restart;
-pub mod sample;
-pub mod services;
 pub mod synthetic;
-pub mod windows;
-pub mod xtask;
+
+pub use compat_support::{
+    c_header, csharp, golden, header_names, managed, native, sample, services, windows,
+};

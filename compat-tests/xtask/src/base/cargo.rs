@@ -1,0 +1,52 @@
+//! The commands of cargo that several steps share.
+
+use std::env;
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(crate) use compat_support::native::cargo;
+use compat_support::native::{self, root};
+
+/// The packages whose unit tests run on every system.
+pub(crate) const UNIT_TESTED: [&str; 10] = [
+    "rsl-core",
+    "rsl-core-protocol",
+    "rsl-core-storage",
+    "rsl-core-node",
+    "rsl-core-system",
+    "rsl-core-net",
+    "rsl-sim",
+    "legacy-model",
+    "rsl-ffi",
+    "rsl-cli",
+];
+
+/// Selects every test program. The slow ones have `test = false`, which keeps them out of a plain `cargo test`, and also out of
+/// `--tests` and `--all-targets`.
+pub(crate) const ALL_TESTS: [&str; 6] = ["--workspace", "--all-features", "--lib", "--bins", "--test", "*"];
+
+/// Builds the simulator and runs seeds. It is optimised, because it takes ten times as long otherwise.
+pub(crate) fn simulator(seeds: &str, profile: &str) -> Command {
+    let mut command = cargo();
+    command.args(["run", "--quiet", "--release", "--package", "rsl-sim", "--"]);
+    command.args(["--seeds", seeds, "--profile", profile]);
+    command
+}
+
+/// Runs test programs of this package, from the build of the whole workspace if there is one.
+pub(crate) fn own_tests(programs: &[&str]) -> Command {
+    let mut command = cargo();
+    command.args(["test", "--no-fail-fast"]).args(programs.iter().flat_map(|program| ["--test", program]));
+    if native::is_workspace_built() {
+        command.args(["--workspace", "--all-features"]).env(native::RSL_IS_BUILT, "yes");
+    } else {
+        command.args(["--package", "compat-tests"]);
+    }
+    command
+}
+
+/// Where cargo puts a binary of the workspace.
+pub(crate) fn built_binary(profile: &str, name: &str) -> PathBuf {
+    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), Into::into);
+    root().join(target).join(profile).join(format!("{name}{}", env::consts::EXE_SUFFIX))
+}

@@ -1,0 +1,8 @@
+//! What all commands need: the sources, cargo, installed tools, and the running of steps.
+
+pub(crate) mod cargo;
+pub(crate) mod optimised;
+pub(crate) mod prerequisites;
+pub(crate) mod sources;
+pub(crate) mod steps;
+pub(crate) mod tools;

@@ -1,0 +1,9 @@
+//! Checks of the sources and the specification, and the generated headers.
+
+pub(crate) mod citations;
+pub(crate) mod clause;
+pub(crate) mod clauses;
+pub(crate) mod header;
+pub(crate) mod scenarios;
+pub(crate) mod spec;
+pub(crate) mod tidy;

@@ -1,0 +1,39 @@
+//! `cargo xtask arm`: builds for Linux on aarch64 and runs the unit tests in an emulator.
+
+use anyhow::Result;
+use compat_support::windows::{cross, cross_target};
+
+use crate::base::cargo::UNIT_TESTED;
+use crate::base::steps::{self, Outcome, Steps};
+
+const TARGET: &str = "aarch64-unknown-linux-gnu";
+
+/// Builds library and tools, and runs the unit tests under qemu-user. True when all went well.
+pub(crate) fn run() -> Result<bool> {
+    let mut steps = Steps::default();
+    add_steps(&mut steps);
+    Ok(steps.summary())
+}
+
+/// Runs the steps, for `cargo xtask nightly` too.
+pub(crate) fn add_steps(steps: &mut Steps) {
+    steps.run("aarch64: library and tools", || {
+        steps::command(cargo("build").args(["--package", "rsl-ffi", "--package", "rsl-cli"]))
+    });
+    steps.run("aarch64: unit tests under qemu", unit_tests);
+}
+
+fn cargo(command: &str) -> std::process::Command {
+    let mut cargo = cross(TARGET);
+    cargo.args(["cargo", command, "--quiet", "--target", TARGET, "--target-dir"]).arg(cross_target());
+    cargo
+}
+
+fn unit_tests() -> Result<Outcome> {
+    let mut cargo = cargo("test");
+    cargo.arg("--no-fail-fast").args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
+    cargo.args(["--lib", "--bins", "--", "--test-threads=2"]);
+    // In qemu-user, starting a program that is not there succeeds.
+    cargo.args(["--skip", "a_host_that_fails_hangs_or_is_missing_is_reported"]);
+    steps::test_command(&mut cargo)
+}

@@ -1,0 +1,144 @@
+//! `cargo xtask languages`: `Replicated` in Rust, C++ and C#, as one set under a checked load, or side by side for their speed.
+//!
+//! Each language has a member with four sums. A command is a key of one byte, an amount of eight, and padding; its answer is the sum
+//! before. The arguments of a member are its settings as `NAME=VALUE`. With the variable `RESTORE` it first restores that backup. It
+//! ends in order with its input. Each line there is a tag and one of these calls, which run beside each other:
+//!
+//! | call | its value |
+//! |---|---|
+//! | `write CLIENT NUMBER KEY AMOUNT PADDING`, exactly once unless the number is 0 | the answer |
+//! | `read KEY` | the sum |
+//! | `run` | how often it has loaded a state |
+//! | `lead ID`, `checkpoint`, `backup FILE` | 0 |
+//! | `load TASKS MILLISECONDS` | awaited writes of 100 bytes per second |
+//!
+//! It answers with the tag and `ok VALUE`, `refused WHY` if nothing was executed, or `unknown WHY`.
+
+mod checked_load;
+#[path = "../../../../../rsl-core/tests/checked_load/history.rs"]
+mod history;
+mod member;
+mod speed;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use compat_support::managed::Sdk;
+use compat_support::native::{self, Build, Language};
+use compat_support::ports::lease;
+
+use crate::base::prerequisites::with_dotnet;
+use crate::base::sources::root;
+use crate::base::steps::{Outcome, Steps};
+
+/// What the history needs to know of the application.
+mod store {
+    pub(crate) const KEYS: u8 = 4;
+
+    #[derive(Clone, Copy, Debug)]
+    pub(crate) struct Add {
+        pub(crate) key: u8,
+        pub(crate) amount: u64,
+    }
+}
+
+/// How the member of one language is started.
+struct Program {
+    language: &'static str,
+    words: Vec<OsString>,
+    variables: Vec<(OsString, OsString)>,
+}
+
+impl Program {
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.words[0]);
+        // Cargo names its own directories there, where another librsl.so may be.
+        command.args(&self.words[1..]).envs(self.variables.clone()).env_remove("LD_LIBRARY_PATH");
+        command
+    }
+
+    fn native(language: &'static str, file: PathBuf) -> Program {
+        Program { language, words: vec![file.into()], variables: Vec::new() }
+    }
+
+    /// Builds `compat-tests/cpp/NAME.cc` against the library in this directory.
+    fn cpp(name: &str, build: &Build, library: &Path) -> Result<Program> {
+        let (source, program) =
+            (root().join(format!("compat-tests/cpp/{name}.cc")), library.join("languages").join(name));
+        std::fs::create_dir_all(library.join("languages"))?;
+        build.program(&[source], library, &program).map(|()| Program::native("C++", program))
+    }
+
+    /// The same for the project `csharp-bindings/Replicated/NAME`.
+    fn csharp(name: &str, sdk: &Sdk, library: &Path) -> Result<Program> {
+        let (mut dotnet, out) = (sdk.dotnet(), library.join("languages/dotnet"));
+        let sources = root().join("compat-tests/toolchain/offline/NuGet.Config");
+        dotnet.arg("build").arg(root().join("csharp-bindings/Replicated").join(name));
+        // The step of the package runs the analyzers.
+        dotnet.args(["-nologo", "-v:q", "-c", "Release", "-p:RunAnalyzers=false", "-o"]).arg(&out);
+        dotnet.arg(format!("-p:RslOutput={}/languages/", compat_support::managed::output().display()));
+        native::run(dotnet.arg(format!("-p:RestoreConfigFile={}", sources.display())))?;
+        std::fs::copy(library.join("librsl.so"), out.join("librsl.so"))?;
+        let variables =
+            dotnet.get_envs().filter_map(|(name, value)| Some((name.into(), value?.into()))).collect();
+        Ok(Program {
+            language: "C#",
+            words: vec![dotnet.get_program().into(), out.join(format!("{name}.dll")).into()],
+            variables,
+        })
+    }
+}
+
+/// The members, optimised for `speed`. Otherwise the C++ one has ASan and UBSan.
+fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
+    let (library, mut cargo) = (native::library(speed)?, native::cargo());
+    cargo.args(["build", "--quiet", "--example", "sums"]).args(speed.then_some("--release"));
+    let is_built = !speed && native::is_workspace_built();
+    native::run(cargo.args(if is_built {
+        ["--workspace", "--all-features"]
+    } else {
+        ["--package", "rsl-ffi"]
+    }))?;
+    let flags =
+        if speed { &["-O2"][..] } else { &["-fsanitize=address,undefined", "-fno-sanitize-recover=all"] };
+    let cpp = flags.iter().fold(Build::new(Language::Cpp(20)), |build, flag| build.arg(flag));
+    Ok([
+        Program::native("Rust", library.join("examples/sums")),
+        Program::cpp("sums", &cpp, &library)?,
+        Program::csharp("Sums", sdk, &library)?,
+    ])
+}
+
+/// Runs the C++ and the C# of docs/SERVICES.md.
+fn follow_guide(sdk: &Sdk) -> Result<()> {
+    let (library, ports) = (native::library(false)?, lease(1)?);
+    let members = format!("1@127.0.0.1:{}", ports[0].first());
+    let of_host =
+        format!("--Logging:LogLevel:Default=None --Rsl:Directory=data --Rsl:Id=1 --Rsl:Members={members}");
+    for (program, arguments) in [
+        (Program::cpp("guide", &Build::new(Language::Cpp(17)), &library)?, format!("1 {members}")),
+        (Program::csharp("Guide", sdk, &library)?, of_host),
+    ] {
+        let directory = tempfile::tempdir()?;
+        let output = program.command().args(arguments.split(' ')).current_dir(&directory).output()?;
+        let is_right = output.status.success() && output.stdout == b"wrote 5\nread 5\nstored 6\nstored 7\n";
+        ensure!(is_right, "{}: {output:?}", program.language);
+    }
+    Ok(())
+}
+
+/// True when all went well.
+pub(crate) fn run(speed: bool) -> Result<bool> {
+    let programs = build(&Sdk::get()?, speed)?;
+    if speed { speed::run(&programs) } else { checked_load::run(&programs) }.map(|()| true)
+}
+
+/// The guide and the checked load, for `cargo xtask test`.
+pub(crate) fn add_steps(steps: &mut Steps) {
+    with_dotnet(steps, "manual: C++ and C#", |sdk| follow_guide(sdk).map(|()| Outcome::check(true)));
+    with_dotnet(steps, "one set of three languages", |sdk| {
+        checked_load::run(&build(sdk, false)?).map(|()| Outcome::check(true))
+    });
+}

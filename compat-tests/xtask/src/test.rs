@@ -1,0 +1,138 @@
+//! `cargo xtask test`: everything that must pass before a change goes in.
+
+use std::env;
+use std::process::Command;
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context as _, Result};
+use compat_support::{golden, native};
+
+use crate::base::cargo::{built_binary, cargo, simulator};
+use crate::base::prerequisites;
+use crate::base::sources::{files, root};
+use crate::base::steps::{self, Outcome, Steps};
+use crate::checks::spec::Selection;
+use crate::checks::{clauses, tidy};
+use crate::packages::install;
+use crate::platforms::windows_headers;
+use crate::suites::{dotnet, examples, readme, test_programs};
+
+/// Specification files whose clauses are all tested, deferred or exempt; a gap in them fails the run.
+const COMPLETE: &[&str] =
+    &["wire.md", "storage.md", "protocol.md", "transfer.md", "api.md", "cabi.md", "managed.md", "tls.md"];
+
+/// The simulator's steps: what follows "simulator" in the name, the seeds, and the profile.
+const SIMULATIONS: [(&str, &str, &str); 7] = [
+    (", with any faults together", "0..2000", "swarm"),
+    (", with the slips of operators", "0..1000", "belonging"),
+    ("", "0..800", "ci"),
+    (", with old replicas", "0..240", "mixed"),
+    (", with many votes in flight", "0..400", "pipelining"),
+    (", with damaged disks", "0..400", "damage"),
+    (", with a minority down", "0..200", "minority"),
+];
+
+/// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
+/// from scratch, and a panic names its line without them.
+const BUILD_SETTINGS: [(&str, &str); 2] =
+    [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_RELEASE_DEBUG", "false")];
+
+/// Installs what is missing, runs the steps (all, or those with one of `only` in their name) and prints their summary. True
+/// when all passed.
+pub(crate) fn run(only: Vec<String>) -> Result<bool> {
+    let unset: Vec<_> = BUILD_SETTINGS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
+    if !unset.is_empty() {
+        // Tests start cargo too, so every descendant needs the settings. Safe Rust sets variables for a child only.
+        let mut again = Command::new(env::current_exe()?);
+        again.args(env::args_os().skip(1)).envs(unset);
+        return Ok(again.status().context("xtask cannot start itself")?.success());
+    }
+    // A wrong directory fails now, and not after the build.
+    let has_recordings = golden::dir()?.is_some();
+    prerequisites::for_tests(only.is_empty())?;
+    let mut steps = Steps::only(only);
+
+    // These steps only compute, and build outside of `target/debug`. So they can use the time in which the others wait.
+    let mut computing = Vec::new();
+    if steps.includes("examples, built") {
+        computing.push(("examples, built".to_owned(), steps::when_idle(&examples::build()?)));
+    }
+    for (name, seeds, profile) in SIMULATIONS {
+        computing.push((format!("simulator{name}"), steps::when_idle(&simulator(seeds, profile))));
+    }
+    steps.beside(computing, |steps| {
+        check_sources(steps);
+        test_workspace(steps);
+        test_products(steps);
+    });
+    steps.run("examples", examples::test);
+    if !has_recordings && steps.includes("tests") {
+        steps.skip("golden tests", golden::LEFT_OUT);
+    }
+    Ok(steps.summary())
+}
+
+/// The steps that run none of our code.
+fn check_sources(steps: &mut Steps) {
+    steps.run("format", || steps::command(cargo().args(["fmt", "--all", "--check"])));
+    steps.run("lints", || {
+        let clippy = |targets: &[&str]| {
+            let mut command = cargo();
+            command.args(["clippy", "--quiet", "--workspace", "--all-features"]).args(targets);
+            steps::command(command.args(["--", "-D", "warnings"]))
+        };
+        // No selection has both the unit tests and the programs with `test = false`.
+        Ok(clippy(&["--all-targets"])?.and(clippy(&["--test", "*"])?))
+    });
+    for features in ["", "replicated"] {
+        steps.run(&format!("the core with the features [{features}]"), || {
+            let check = ["check", "--quiet", "--package", "rsl-core", "--no-default-features", "--features"];
+            steps::command(cargo().args(check).arg(features))
+        });
+    }
+    steps.run("lock files", lock_files);
+    steps.run("tidy", || Ok(Outcome::check(tidy::run()?)));
+    steps.run("clauses of complete files", || {
+        let complete: Result<Vec<Selection>, String> = COMPLETE.iter().map(|file| file.parse()).collect();
+        Ok(Outcome::check(clauses::run(&complete.map_err(anyhow::Error::msg)?, false)?))
+    });
+    steps.run("headers for Windows", windows_headers::check_usual);
+}
+
+fn test_workspace(steps: &mut Steps) {
+    steps.run("tests", test_programs::run);
+    steps.run("tests in the documentation", || {
+        steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
+    });
+    native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
+}
+
+/// The steps that use `rsl` and the library as the tests have built them.
+fn test_products(steps: &mut Steps) {
+    let rsl = built_binary("debug", "rsl");
+    let waiting = vec![
+        steps::named("host contract", &rsl, "conformance"),
+        steps::named("host contract, version 3", &rsl, "conformance --protocol 3"),
+        steps::named("host contract, legacy model", &rsl, "conformance --legacy-model"),
+        steps::named("demo", &rsl, "demo"),
+    ];
+    // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests of
+    // `Rsl.Replicated` take any that seem free, and the installation replaces the library, so those steps run alone.
+    steps.beside(waiting, dotnet::add_steps);
+    crate::packages::replicated_dotnet::add_steps(steps);
+    crate::suites::languages::add_steps(steps);
+    install::check(steps);
+    readme::add_steps(steps);
+    crate::suites::upgrades::usual(steps, &rsl);
+}
+
+/// A new dependency of the library outdates the lock files of packages outside of the workspace, and no other step notices that.
+fn lock_files() -> Result<Outcome> {
+    let mut outcome = Outcome::none();
+    for lock in files(root(), &["Cargo.lock"])? {
+        let manifest = root().join(lock.path).with_extension("toml");
+        let check = ["update", "--quiet", "--workspace", "--locked", "--manifest-path"];
+        outcome = outcome.and(steps::command(cargo().args(check).arg(manifest))?);
+    }
+    Ok(outcome.with_tests())
+}
