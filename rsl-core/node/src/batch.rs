@@ -1,4 +1,4 @@
-//! What a turn leaves for the log, and the order in which it reaches the disk.
+//! The records and small files that a turn writes, and the order in which they reach the disk.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::types::{Decree, Instant};
 /// The records of a turn that must become durable. They are written in order and synced once.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// What the directory has to say before the records.
+    /// Changes of the directory's small files, written before the records.
     pub marks: Vec<Mark>,
-    /// The records, each with the name of the log file that it begins, if it does [STOR-23].
+    /// The records. A record that begins a new log file comes with the name of that file [STOR-23].
     pub records: Vec<(Record, Option<Decree>)>,
-    /// The number of the last of them.
+    /// The sequence number of the last record.
     pub through: Option<AppendSeq>,
     /// How far the log reaches, written after the records.
     pub progress: Option<Progress>,
@@ -58,7 +58,7 @@ pub struct Written {
     pub(crate) took: Duration,
     /// The first member set, and whether it was written.
     pub(crate) members: Option<(Box<SaveRequest>, bool)>,
-    /// A chosen decree that the log holds.
+    /// A committed decree that the log holds durably.
     pub(crate) held: Option<Decree>,
     /// The number of marks.
     pub(crate) marks: usize,
@@ -94,19 +94,19 @@ impl Appended {
         self.written.through
     }
 
-    /// Writes what may follow only when the records are durable, which `took` this time.
+    /// Writes the files that must wait until the records are durable. `took` is the duration of the log write.
     pub fn finish(self, files: &Files, took: Duration) -> Written {
         files.note_log_write(took);
         self.defunct.into_iter().for_each(|number| files.write_defunct(number));
         if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
-            // An older file is still true, and a disk that fails shows in the log writes.
+            // The older progress file stays valid, and a failing disk also fails the log writes.
             tracing::debug!(%error, "cannot write the progress file");
         }
         Written { took, held: self.progress.map(|progress| progress.chosen), ..self.written }
     }
 }
 
-/// Frees space for the log. It looks once a second, and before a quarter of the reserve is used up.
+/// Frees space for the log. Checks once a second, and whenever a quarter of the reserve has been appended since the last check.
 #[derive(Debug, Default)]
 pub struct SpaceCheck {
     looked_at: Instant,

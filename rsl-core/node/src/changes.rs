@@ -1,5 +1,5 @@
-//! Checked changes of the members. The primary first asks the proposed members for their status: to tell the added ones that it knew
-//! their directories, and to refuse a change that would stop the set [HARD-395].
+//! Checked changes of the members. The primary first asks the proposed members for their status. With the answers it introduces new
+//! directories, so that they may vote, and refuses a change that would stop the set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::wire::{Announcement, Standing};
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
 
-/// When the last change from or to a set with non-voting members was submitted.
+/// The term in which the last change from or to a set with non-voting members was submitted.
 #[derive(Debug, Default)]
 pub struct LastChange(Mutex<Option<Term>>);
 
@@ -25,11 +25,11 @@ pub struct LastChange(Mutex<Option<Term>>);
 pub enum Check {
     /// Nothing: the change is forced.
     Nothing,
-    /// A majority of the new voting members takes part at present.
+    /// A majority of the new voting members participates at present.
     Majority,
-    /// So does each member that is added or gets its vote.
+    /// In addition, each member that is added or promoted participates.
     Newcomers,
-    /// And each member whose address changes answers at the new one.
+    /// In addition, each member whose address changes answers at the new address.
     Moved,
 }
 
@@ -37,25 +37,25 @@ pub enum Check {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeRefused {
-    /// The replica takes no change.
+    /// The replica accepts no change at present.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// The set cannot be used.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// The member to add is one already, or the one to change is none.
+    /// The edit does not fit the present members: for example, it adds an existing member or changes an unknown one.
     #[error("{0}")]
     Edit(String),
-    /// These members would not take part, and the others are no majority.
+    /// These members would not participate, and the others do not form a majority.
     #[error("the new set would have no majority: {}", absences(.0))]
     NoMajority(Vec<(MemberId, Absence)>),
-    /// These new or moved members would not take part.
+    /// These new or moved members would not participate.
     #[error("{}", absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
     /// A member lacks a feature that the set uses.
     #[error("member {0} runs the legacy library or an earlier release, which does not know {1}")]
     EarlierRelease(MemberId, &'static str),
-    /// A member has never answered, and would count a non-voting member if it were a legacy replica or an earlier release.
+    /// A member has never answered. If it runs the legacy library or an earlier release, it would count non-voting members as voters.
     #[error(
         "member {0} does not answer: start or remove it first, because it may not know non-voting members"
     )]
@@ -71,11 +71,11 @@ fn absences(absent: &[(MemberId, Absence)]) -> String {
     absent.iter().map(|(member, why)| format!("member {member} {why}")).collect::<Vec<_>>().join("; ")
 }
 
-/// A change on its way to the engine. The caller asks the members that [`to_ask`](Self::to_ask) names, has their answers
-/// [reviewed](Self::review), delivers the engine's introductions, and [submits](Self::submit) it.
+/// A change before it reaches the engine. The caller queries the members that [`to_ask`](Self::to_ask) names, passes their answers to
+/// [`review`](Self::review), delivers the engine's introductions, and calls [`submit`](Self::submit).
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// The configuration that the caller has made its list from.
+    /// The number of the configuration on which the caller has based its list.
     number: u32,
     present: Arc<MemberSet>,
     /// The proposed members.
@@ -119,7 +119,7 @@ impl Change {
         if !asks_all && self.added().next().is_none() {
             return Vec::new();
         }
-        // A member that stays may not have its right to vote yet, and the added ones cannot tell it what they never knew.
+        // Members that stay are asked too: one may still need an introduction, which the added members cannot give it.
         let connected = connected();
         let is_asked = |node: &&Node| match self.present.get(node.id) {
             Some(known) if node.id == own => asks_all && known != *node,
@@ -129,7 +129,7 @@ impl Change {
         self.members.nodes.iter().filter(is_asked).collect()
     }
 
-    /// Judges the answers. `introduce` takes them to [`ReplicaNode::introduce`](crate::ReplicaNode::introduce).
+    /// Checks the members' answers. `introduce` passes them to [`ReplicaNode::introduce`](crate::ReplicaNode::introduce).
     ///
     /// # Errors
     /// When the change must not be proposed.
@@ -145,18 +145,18 @@ impl Change {
             probes.iter().filter(|(_, answer)| answer.is_none()).map(|(member, _)| *member).collect();
         let absent = introduce(Arc::new(members.clone()), probes);
         if state.configuration.lock().number != *number {
-            // The caller has made its list from members that another change has replaced meanwhile.
+            // Another change has replaced the configuration on which the caller has based its list.
             return Err(Refused::NotPrimary.into());
         }
         let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
         if state.stored.is_on() && !is_kept {
-            // Members that leave may be stopped at once, and a checkpoint has none of the state.
+            // Removed members may be stopped at once, and the checkpoint of a state on disk does not contain that state.
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        // A silent member counts as what it has announced last. Those of a set with a non-voting member have been asked before.
+        // A silent member is judged by its last announcement. In a set with non-voting members, an earlier change has checked it.
         let is_asked = |member: &MemberId| has_non_voting(present) && present.contains(*member);
         for member in silent
             .into_iter()
@@ -176,7 +176,7 @@ impl Change {
     /// Like [`review`](Self::review), for the members that a [wish](crate::Wish) adds or moves. Returns their features.
     ///
     /// # Errors
-    /// When one of them does not answer as that member, or could not read the logs.
+    /// When such a member does not answer under its id, or its release could not read the logs.
     pub fn review_newcomers(
         &self,
         state: &NodeState,
@@ -199,8 +199,8 @@ impl Change {
         }
     }
 
-    /// The answers for another [`review`](Self::review), if the check depends on a new directory that has not taken its
-    /// [introduction](crate::engine::Engine::introductions). It might not get its vote, so it counts as silent.
+    /// Returns answers for a second [`review`](Self::review) if a new directory has not received its
+    /// [introduction](crate::engine::Engine::introductions). Such a member might not get the right to vote, so it counts as silent.
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
         let is_untold = |(member, answer): &Probe| {
@@ -211,7 +211,7 @@ impl Change {
         (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
     }
 
-    /// Refuses a member that could not read the logs of the set, or would count the wrong members.
+    /// Refuses a member whose release could not read the logs of the set, or would count non-voting members as voters.
     fn check_releases(&self, state: &NodeState, probes: &[Probe]) -> Result<(), ChangeRefused> {
         let needed = [
             (state.progress.is_pipelining(), Announcement::LINKS, "several votes in flight"),
@@ -229,12 +229,12 @@ impl Change {
         Ok(())
     }
 
-    /// Submits the change, unless an earlier one with non-voting members may still be executed. A sole voter stays primary across a
-    /// change and keeps its queue, so the later change would undo the earlier one. Sets without non-voting members queue their
-    /// changes as legacy does. `status` asks the engine.
+    /// Submits the change, unless an earlier change with non-voting members may still be executed. A sole voter stays primary across a
+    /// change and keeps its queue, so the later change would undo the earlier one. Sets without non-voting members queue their changes as
+    /// the legacy library does. `status` returns the engine's status.
     ///
     /// # Errors
-    /// When the replica takes no change at present.
+    /// When the replica accepts no change at present.
     pub fn submit(
         self,
         state: &NodeState,
@@ -245,10 +245,10 @@ impl Change {
         let is_guarded = has_non_voting(&self.present) || has_non_voting(&self.members);
         let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= self.number);
         let is_watched = is_guarded || follows_one(*last.lock());
-        // The loop is asked without the lock, because the handler of one of its log lines may come here too.
+        // `status` waits for the loop, so it runs without the lock: a handler of the loop's diagnostic log may call this too.
         let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
         let mut last = last.lock();
-        // A change that was not chosen has ended with its term.
+        // An earlier change that was not committed ends with its term, so it does not block a later term.
         let is_next = term.is_some_and(|term| term.0 == self.number && *last < Some(term));
         if (is_guarded || follows_one(*last)) && !is_next {
             return Err(Refused::NotPrimary);
@@ -265,7 +265,7 @@ fn has_non_voting(members: &MemberSet) -> bool {
     members.nodes.iter().any(|node| !node.is_voting())
 }
 
-/// Applies the check to the members that would not take part.
+/// Refuses the change if `check` does not allow the `absent` members, which would not participate.
 fn judge(
     present: &MemberSet,
     members: &MemberSet,
@@ -295,7 +295,7 @@ fn judge(
     }
 }
 
-/// Whether two entries lead to the same ports of the same machine, as far as that shows without a look-up.
+/// Whether two entries name the same ports of the same machine, as far as that is known without a DNS look-up.
 #[must_use]
 pub fn is_same_place(one: &Node, other: &Node) -> bool {
     let machine = |node: &Node| {
@@ -309,10 +309,10 @@ pub fn is_same_place(one: &Node, other: &Node) -> bool {
     place(one) == place(other)
 }
 
-/// The members after one change. The cookie is the application's, and stays.
+/// The members after one edit. The configuration cookie belongs to the application, and is kept.
 ///
 /// # Errors
-/// When the member to add is one already, or the one to change is none.
+/// When the edit adds an existing member, or changes an unknown one.
 pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
     let mut members = present.clone();
     let place = |id: MemberId| {

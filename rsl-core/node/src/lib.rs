@@ -1,13 +1,13 @@
-//! All that a replica decides, without threads, sockets or clocks. The replica, the simulator and the model check run this code.
+//! All decisions of a replica, without threads, sockets or clocks. The replica, the simulator and the model check run this code.
 //!
-//! A node has two halves, which run beside each other and share a [`NodeState`]:
+//! A node has two halves, which run concurrently and share a [`NodeState`]:
 //!
 //! | part | job |
 //! |---|---|
 //! | [`ReplicaNode`] | takes a [`NodeEvent`], returns [`Action`]s: engine, identity, outbox, marks, batching, version 7, readiness |
 //! | [`ExecutionOrder`], [`Executor`] | call the application: decrees, notifications, saves, copies of a state on disk |
 //! | [`Change`] | checks a change of the members |
-//! | [`Batch`] | the records of a turn, and what follows them to the disk |
+//! | [`Batch`] | the records of a turn, and the small files that are written with them |
 //! | [`start`], [`files`] | the restart, and the files of a running replica, over the `Disk` trait |
 //! | [`replicated`] | the state of a `Replicated`, over bytes |
 //!

@@ -69,13 +69,13 @@ impl CheckpointArgs {
     }
 }
 
-/// Whether a member is a primary that legacy would never ask to save. A service may apply changes there before it replicates
-/// them, so its state may hold what is never chosen.
+/// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes at the primary before it
+/// replicates them, so the primary's state may hold changes that are never committed.
 fn must_not_save(member: &Contact) -> bool {
     member.leads() && member.said.members.voters().count() > 1
 }
 
-/// The member that saves when the operator has named none. `primary` is `None` if it takes no commands.
+/// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes no commands.
 fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
     set.wait(READY, |set| {
         let others: Vec<Contact> = set.survey().into_values().flatten().filter(|other| !other.leads()).collect();
@@ -86,7 +86,7 @@ fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
             (Some(member), _) => Ok(Step::Done(member.id())),
             (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
             (None, None) => {
-                // The reason is usually that of the primary too, and names the next step.
+                // The primary's refusal usually has the same cause, and tells the operator what to do.
                 if let Some(member) = primary.or(others.first()) {
                     member.entrance_for(&Request::Checkpoint(member.said.passed))?;
                 }
@@ -110,7 +110,7 @@ fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<C
         if must_not_save(&member) && !is_named {
             return Err(format!("member {id} has become the primary meanwhile: repeat the command"));
         }
-        // A save that was due earlier may have taken the place of this one.
+        // The request is repeated, because a save that was due earlier may have replaced it.
         member.command(&Request::Checkpoint(decree))?;
         Ok(Step::Waits(match member.said.unready.as_str() {
             "" => format!(
@@ -121,7 +121,7 @@ fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<C
     })
 }
 
-/// Gives the primary a checkpoint, which a new member starts from. Unless it is the only voter, it copies that of a secondary.
+/// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary copies a secondary's.
 pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), String> {
     if !must_not_save(primary) {
         return save(set, primary.id(), primary.said.passed, false).map(drop);
@@ -136,7 +136,7 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
         if primary.said.checkpoint > Decree::ZERO {
             return Ok(Step::Done(()));
         }
-        // It forgets the request when a copy fails.
+        // The request is repeated, because the primary forgets it when a copy fails.
         primary.command(&Request::CopyCheckpoint(Decree(1)))?;
         Ok(Step::Waits("the primary has not copied a checkpoint yet".to_owned()))
     })
@@ -164,14 +164,14 @@ impl BackupArgs {
             let source = if self.existing { self.newest(set)? } else { self.checkpoint.take(set)? };
             let (member, decree) = self.copy(set, &source)?;
             let (file, size) = (self.file.display(), std::fs::metadata(&self.file).map_or(0, |file| file.len()));
-            // Two copies may have ended at the same moment.
+            // The decree is read from the file, because two copies may have finished at the same moment.
             let decree = CheckpointReader::open(&OsDisk, &self.file).map_or(decree, |file| file.header().executed);
             let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string() });
             Ok(Done(line(format_args!("{file} has the state after decree {decree}")), fields))
         })
     }
 
-    /// Copies the state of `first`. Like a member, it turns to the others when that fails or stands still [XFER-52].
+    /// Copies the state of `first`. If that copy fails or stalls, asks the other members, as a replica would [XFER-52].
     fn copy(&self, set: &Set, first: &Contact) -> Result<(MemberId, Decree), String> {
         let others = set.members.nodes.iter().map(|node| node.id);
         let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none());
@@ -183,7 +183,7 @@ impl BackupArgs {
                 match copying.poll(|| left.clone()) {
                     Some((id, Ok(Ok(decree)))) => return Ok((id, decree)),
                     Some((_, Ok(Err(error)))) => return Err(format!("{}: {error}", self.file.display())),
-                    // It is not ready yet, or another one was faster.
+                    // The member is not ready yet, or another member was faster.
                     Some((_, Err(error)))
                         if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::ConnectionAborted) => {}
                     Some((id, Err(error))) if left.contains(&id) => {
@@ -205,7 +205,7 @@ impl BackupArgs {
         })
     }
 
-    /// The member, if it has a checkpoint that is as new as that of `first`. Otherwise it is told to save one.
+    /// Returns the member if its checkpoint is as new as that of `first`. Otherwise tells it to save one, if that is allowed.
     fn prepare(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
         let (member, decree) = (set.contact(id).map_err(io::Error::other)?, first.said.checkpoint);
         if id == first.id() || member.said.checkpoint >= decree && (self.existing || !must_not_save(&member))
@@ -221,7 +221,7 @@ impl BackupArgs {
         }
     }
 
-    /// The outer error is that of the member. The inner one is that of the file, which no other member would avoid.
+    /// Copies one member's state. The outer error is the member's. The inner error is the local file's, so no other member would help.
     fn fetch(&self, set: &Set, member: &Contact, watch: &Watch) -> io::Result<io::Result<Decree>> {
         set.progress(format_args!("copying from member {}", member.id()));
         let is_seen = !self.checkpoint.common.json && io::stderr().is_terminal();
@@ -245,7 +245,7 @@ impl BackupArgs {
         };
         bar.finish_and_clear();
         match written {
-            // The receiver has stopped in a read, or has found damage.
+            // The member is to blame if the error came from reading its stream, or if its data is damaged.
             Err(error) if !watch.is_busy() || error.kind() == ErrorKind::InvalidData => Err(error),
             written => Ok(written),
         }

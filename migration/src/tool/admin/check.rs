@@ -27,10 +27,10 @@ pub(crate) struct CheckArgs {
     common: Common,
 }
 
-/// What the members that answer have said.
+/// The findings of the members that answer.
 struct Survey {
     found: BTreeMap<MemberId, Findings>,
-    /// A line for each of the others.
+    /// One line of explanation for each member that cannot be compared.
     silent: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ impl Survey {
         self.found.values().all(|findings| findings.has_digest) && self.reports().count() > 0
     }
 
-    /// The newest decree of which all working members have a digest, with those.
+    /// The newest decree for which all working members have a digest, and their digests.
     fn digests(&self) -> Option<(Decree, BTreeMap<MemberId, u64>)> {
         let of_all = |decree: Decree| {
             let of = |(id, report): (MemberId, &ServiceReport)| {
@@ -98,7 +98,7 @@ impl Survey {
         lines
     }
 
-    /// Whether members have given different answers, and none has found the first of those yet.
+    /// Whether members have given different answers, and none has found the first different answer yet.
     fn lacks_position(&self) -> bool {
         let reports = || self.found.values().filter_map(|findings| findings.service.as_ref());
         let differs = |one: &ServiceReport| {
@@ -122,7 +122,7 @@ impl CheckArgs {
     }
 }
 
-/// Waits until all working members have a digest of the same decree. That is a new one if the primary takes the command.
+/// Waits until all working members have a digest of the same decree. The digests are new if the primary accepts the command.
 fn with_digests(set: &mut Set) -> Result<Survey, String> {
     let demanded =
         set.primary().and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.said.passed));

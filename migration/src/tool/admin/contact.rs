@@ -1,4 +1,4 @@
-//! One replica, and the way on which it takes an operator's requests.
+//! One replica, and the port or socket through which it takes an operator's requests.
 
 use std::io::{self, Read};
 use std::net::SocketAddrV4;
@@ -31,8 +31,8 @@ pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
     (!ask::describes(&answer)).then_some(answer.0)
 }
 
-/// Whether a path that a replica has named may be opened. Without TLS anybody may have sent it, and Windows would log the operator on
-/// to the server or the device that it names.
+/// Whether a path that a replica has named is safe to open. Without TLS anybody may have sent the path, and Windows would log the operator
+/// on to the server or the device that it names.
 fn is_on_this_machine(path: &Path) -> bool {
     match path.components().next() {
         Some(Component::Prefix(prefix)) => matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)),
@@ -93,7 +93,7 @@ impl Contact {
         Place::Port(port).contact()
     }
 
-    /// What it says now.
+    /// Asks the replica to describe itself again.
     pub(super) fn again(&self) -> Result<Contact, String> {
         self.place.clone().contact()
     }
@@ -106,7 +106,7 @@ impl Contact {
         self.said.primary == self.said.member
     }
 
-    /// Where it takes commands from here.
+    /// The port or socket through which the replica takes commands from this machine.
     fn entrance(&self) -> Result<Place, String> {
         let (id, admin) = (self.id(), &self.said.admin);
         if admin.is_empty() {
@@ -115,7 +115,7 @@ impl Contact {
         if admin == "tls" || matches!(self.place, Place::Socket(_)) {
             return Ok(self.place.clone());
         }
-        // Other machines have the same path.
+        // A replica of another member or set may listen at the same path on this machine.
         let is_same = |local: &Contact| (local.id(), &local.said.members) == (id, &self.said.members);
         let socket = is_on_this_machine(Path::new(admin)).then(|| Place::Socket(admin.into()));
         socket.and_then(|socket| socket.contact().ok()).filter(is_same).map(|local| local.place).ok_or_else(|| {
@@ -127,12 +127,12 @@ impl Contact {
         self.entrance().map(drop)
     }
 
-    /// Where it takes this request. If it takes none from here, it gets the request all the same, so that its log shows the attempt.
+    /// Like `entrance`. If the replica takes no commands from here, it still gets the request, so that its log shows the attempt.
     pub(super) fn entrance_for(&self, request: &Request) -> Result<Place, String> {
         self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUICK))))
     }
 
-    /// What it has executed, and where it knows members to differ.
+    /// What the replica has executed, and the differences between members that it knows of.
     pub(super) fn findings(&self) -> Result<Findings, String> {
         match self.place.with(|way| admin::ask(way, &Request::Findings, QUICK)) {
             Ok((Answer::Findings(findings), _)) => Ok(*findings),
@@ -142,14 +142,14 @@ impl Contact {
         }
     }
 
-    /// Asks for a backup, and returns all that answers it.
+    /// Asks for a backup, and returns the stream with the answer and the data.
     pub(super) fn open_backup(&self) -> io::Result<Box<dyn Read>> {
         let timeouts = LearnTimeouts::default();
         let request = Request::copy(None, timeouts.receive, false);
         self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
     }
 
-    /// The members that its set has and wants. `None` from a release that knows no wishes, which closes the connection.
+    /// The present and the wanted members of the set. `None` if the replica does not answer, as a release without wishes does not.
     pub(super) fn wanted(&self) -> Option<Wanted> {
         match self.place.with(|way| admin::ask(way, &Request::Wanted, QUICK)) {
             Ok((Answer::Wanted(wanted), _)) => Some(*wanted),
@@ -164,7 +164,7 @@ impl Contact {
         })
     }
 
-    /// Sends a request. `None`: it is not the primary.
+    /// Sends a request. `None` if the replica refuses it because it is not the primary.
     pub(super) fn command(&self, request: &Request) -> Result<Option<Answered>, String> {
         self.entrance_for(request)?;
         match self.ask(request).map_err(|Unanswered(why)| why)? {

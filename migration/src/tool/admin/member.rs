@@ -192,7 +192,7 @@ impl MemberArgs {
     }
 }
 
-/// An entry of the list of `rsl member set`. An id alone stands for a voter if that member votes, or is `wanted` to.
+/// Parses an entry of the list of `rsl member set`. An id alone stands for a voter if that member votes, or is a voter in `wanted`.
 fn listed(set: &mut Set, entry: &str, wanted: &MemberSet, force: bool) -> Result<Node, String> {
     if !entry.contains('@') {
         let node = set.node(set.meant(member_id(entry)?))?;
@@ -207,10 +207,10 @@ fn listed(set: &mut Set, entry: &str, wanted: &MemberSet, force: bool) -> Result
     Ok(node)
 }
 
-/// Makes the members what the edit says. Unless it is forced, waits for the primary of the new members.
+/// Applies the edit to the members. Unless `force` is set, waits for the primary of the new members.
 fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     let primary = set.primary()?;
-    // It may have ended between the two questions.
+    // A primary that has stopped between the two questions is not mistaken for an earlier release.
     let takes_wishes = primary.wanted().is_some() || primary.again().is_err();
     match edit {
         edit if takes_wishes && !force => {
@@ -219,7 +219,7 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
             await_primary(set)
         }
         Edit::Set(_) if !takes_wishes => Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id()))),
-        // A forced change, and one at an earlier release, is made as it is.
+        // A forced change, or a change at an earlier release, is made directly instead of through a wish.
         Edit::Add(node) if force && takes_wishes && !set.members.contains(node.id) => {
             add_at_once(set, node, force)
         }
@@ -290,7 +290,7 @@ fn catch_up(set: &mut Set, id: MemberId) -> Result<(), String> {
                 "member {id} is at decree {} of {}: {}",
                 said.accepted, primary.accepted, said.unready
             )),
-            // This machine may not reach it.
+            // The primary's report suffices, because this machine may not reach the member.
             _ if follows => Step::Done(()),
             Ok(_) => Step::Waits(format!("the primary has no acknowledgement of member {id} yet")),
             Err(why) => Step::Waits(format!("member {id} loads its state or is down: {why}")),
@@ -367,7 +367,7 @@ fn list(set: &mut Set) -> Done {
     let mut current: Vec<&Contact> =
         all.values().flatten().filter(|contact| contact.said.configuration == set.configuration).collect();
     current.sort_by_key(|contact| !contact.leads());
-    // A primary of an earlier release knows no wish.
+    // The other members are asked too, because a primary of an earlier release knows no wishes.
     let state = current.into_iter().find_map(Contact::wanted);
     if let Some((wanted, obstacle)) = state.and_then(|state| state.wanted.zip(state.obstacle)) {
         let names = names(&wanted);

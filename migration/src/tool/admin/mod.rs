@@ -1,6 +1,6 @@
-//! The commands for a running set: `rsl member`, `rsl transfer`, `rsl checkpoint` and `rsl backup`, and `rsl restore` beside them.
+//! The commands for a running set, such as `rsl member` and `rsl backup`. Also `rsl restore` and `rsl skip`, which work on files.
 //!
-//! A replica answers one short request at a time. The steps of a command, and the waiting between them, are here.
+//! A replica answers one short request at a time. This module has the steps of each command, and the waits between them.
 
 mod backup;
 mod check;

@@ -35,7 +35,7 @@ pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), S
              member with `rsl member remove` and `rsl member add`"
         ));
     }
-    // One process may answer at both, as when a name replaces its address. A legacy replica does not say which process it is.
+    // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
     let process = announcement.map(|own| own.incarnation);
     let at_old =
         find(&learn_address(old), PATIENCE).ok().filter(|(_, (status, _))| status.header.member == id);

@@ -73,7 +73,7 @@ impl ResetTimeArgs {
         self.common.run("reset-time", |set| {
             let before = set.primary()?;
             set.command_primary(&Request::ResetTime)?;
-            // A primary that keeps its role gets its requests chosen in order.
+            // A primary that keeps its role commits its requests in order.
             let asked = before.again()?;
             set.wait(set.timeout, |_| match before.again()? {
                 now if !now.leads() => {

@@ -114,7 +114,7 @@ impl RestoreArgs {
         }
         warn_about(&members.nodes);
         let wanted = members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id));
-        // All are checked before the first one is written.
+        // All directories are checked before the first one is written.
         let directories =
             wanted.map(|node| Ok((self.directory(node.id)?, node.id))).collect::<Result<Vec<_>, String>>()?;
         let (mut made, mut set) = (Vec::new(), String::new());
@@ -125,7 +125,7 @@ impl RestoreArgs {
         Ok((made, set))
     }
 
-    /// The directory of a member, which neither its id nor a symbolic link may lead out of `--into`.
+    /// The directory of a member. Fails if the member's id or a symbolic link would lead out of `--into`.
     fn directory(&self, id: MemberId) -> Result<PathBuf, String> {
         let own = member_directory(&self.into, id).map_err(|error| format!("{error} below --into"))?;
         let leaves = |link: &&Path| {

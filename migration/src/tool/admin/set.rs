@@ -11,7 +11,7 @@ use super::contact::{Contact, RUNS_LEGACY, legacy_status};
 use crate::common::output;
 use crate::tool::ask::{for_all, learn_address};
 
-/// The pause between two looks, and between two lines of progress.
+/// The pause between two polls, and between two lines of progress.
 const LOOK: Duration = Duration::from_millis(100);
 const PROGRESS: Duration = Duration::from_secs(2);
 /// The longest wait for a primary.
@@ -24,16 +24,16 @@ pub(super) const SECONDARY: u32 = 2;
 /// The primary of a set.
 pub(super) enum Primary {
     Ours(Box<Contact>),
-    /// One that takes no commands, with its newest accepted decree.
+    /// A primary that takes no commands, with its newest accepted decree.
     Legacy(MemberId, Decree),
 }
 
 impl Primary {
-    /// A decree that no acknowledged request comes after.
+    /// A decree up to which the log contains every acknowledged request.
     pub(super) fn acknowledged(&self) -> Decree {
         match self {
             Primary::Ours(contact) => contact.said.passed,
-            // Its status does not say what is chosen. The next heartbeat shows a secondary that this vote is.
+            // A legacy status has no committed decree. A secondary learns with the next heartbeat that the accepted one is committed.
             Primary::Legacy(_, accepted) => *accepted,
         }
     }
@@ -48,12 +48,12 @@ pub(super) fn under_legacy(primary: MemberId) -> String {
 }
 
 pub(super) struct Set {
-    /// The replica that the operator has named, which may have a way of its own.
+    /// The replica that the operator has named. It may be reached through its local socket instead of its address.
     named: Contact,
-    /// The newest configuration that a replica has told of.
+    /// The newest configuration that any replica has reported.
     pub(super) configuration: u32,
     pub(super) members: MemberSet,
-    /// The member that has led last.
+    /// The member that was last known to be primary.
     led: MemberId,
     pub(super) timeout: Duration,
     pub(super) shows_progress: bool,
@@ -88,7 +88,7 @@ impl Set {
         }
     }
 
-    /// An error with several findings. An error is printed on one line, so people get the findings before it, a line each.
+    /// Makes an error with several findings. A printed error has only one line, so the findings are printed before it, one per line.
     pub(super) fn with_findings(&self, error: &str, findings: &[String]) -> String {
         findings.iter().for_each(|finding| self.progress(finding));
         if self.shows_progress { error.to_owned() } else { format!("{error}\n{}", findings.join("\n")) }
@@ -108,7 +108,7 @@ impl Set {
         spaced.filter(|_| !self.members.contains(typed)).unwrap_or(typed)
     }
 
-    /// What a member says now.
+    /// Asks a member to describe itself.
     pub(super) fn contact(&self, id: MemberId) -> Result<Contact, String> {
         let contact = if id == self.named.id() {
             self.named.again()
@@ -129,7 +129,7 @@ impl Set {
         legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
     }
 
-    /// The legacy primary that one of these members follows. Its own word is not enough, because a deposed one still claims the role.
+    /// The legacy primary that one of these members follows. A primary's own status is not enough, because a deposed one keeps the role.
     pub(super) fn legacy_primary<'a>(
         &self,
         members: impl Iterator<Item = &'a Contact>,
@@ -155,7 +155,7 @@ impl Set {
         self.learn(contact.said.configuration, &contact.said.members);
     }
 
-    /// What all members say now.
+    /// Asks all members to describe themselves, and repeats that if one reports a newer configuration.
     pub(super) fn survey(&mut self) -> BTreeMap<MemberId, Result<Contact, String>> {
         loop {
             let (before, ids): (_, Vec<MemberId>) =
@@ -168,8 +168,7 @@ impl Set {
         }
     }
 
-    /// Waits for a primary of the newest configuration, which must take commands. A legacy one may lead for months, so nothing waits
-    /// for its successor.
+    /// Waits for a primary of the newest configuration that takes commands. Fails at once at a legacy primary, which may lead for months.
     pub(super) fn primary(&mut self) -> Result<Contact, String> {
         match self.any_primary()? {
             Primary::Ours(contact) => Ok(*contact),
@@ -180,7 +179,7 @@ impl Set {
     /// Waits for a primary of the newest configuration, whichever library it runs.
     pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
         self.wait(ELECTION, |set| {
-            // Asking only this one saves the wait for members that are down.
+            // The last known primary is asked first, which avoids waiting for members that are down.
             if let Some(last) = set
                 .contact(set.led)
                 .ok()
@@ -209,7 +208,7 @@ impl Set {
         })
     }
 
-    /// Sends a request to the primary, whoever that is by then.
+    /// Sends a request to the primary, and repeats it if the primary changes.
     pub(super) fn command_primary(&mut self, request: &Request) -> Result<(), String> {
         self.wait(ELECTION, |set| {
             let primary = set.primary()?;

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{Done, finish, line, member_id};
 
-/// How long the command waits for a member that is about to end again, and the pause between two attempts.
+/// How long `rsl skip` waits for a restarted member to crash again and unlock its directory, and the pause between two attempts.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -70,7 +70,7 @@ impl SkipArgs {
         ))
     }
 
-    /// A service manager starts a member again and again, and each time that holds its directory until it ends at the command.
+    /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which then crashes again.
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
         let (until, has_ended) = (Instant::now() + PATIENCE, || {
             read_execution(&OsDisk, &self.directory).is_ok_and(|note| note.unfinished.is_some())

@@ -1,4 +1,4 @@
-//! Gives a set a wish for other members, and watches it. The set takes all steps by itself.
+//! Submits a wish for other members to a set, and watches its progress. The set takes all steps by itself.
 
 use std::io::IsTerminal as _;
 
@@ -10,7 +10,7 @@ use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
 use super::contact::{Contact, Unanswered};
 use super::set::{Set, Step};
 
-/// Returns when the members are as the edit says.
+/// Submits the edit as a wish, and returns when the members match it.
 pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
     let is_seen = set.shows_progress && std::io::stderr().is_terminal();
     let bar = if is_seen { ProgressBar::new(4) } else { ProgressBar::hidden() };
@@ -38,7 +38,7 @@ fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle) -> Step<T> {
     Step::Waits(obstacle.to_string())
 }
 
-/// A member that takes a wish from here. The named one comes first, because it may have a local socket.
+/// A member that accepts a wish from this machine. The named member comes first, because it may have a local socket.
 fn entrance(set: &mut Set) -> Option<Contact> {
     let takes_it = |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some();
     let named = set.contact(set.named()).ok().filter(|named| named.said.members.contains(named.id()));
@@ -55,7 +55,7 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = entrance(set) else {
-            // Its refusal says what is missing.
+            // No member accepts the wish. The primary's refusal tells the operator what is missing.
             let refusal = (!is_repeated).then(|| set.primary()?.entrance_for(&request)).transpose()?;
             return Ok(Step::Waits(
                 refusal
@@ -101,7 +101,7 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         let news = set.contact(source).ok().and_then(|member| member.wanted());
         let news = news.filter(|news| news.configuration >= last.configuration);
         if news.as_ref().is_none_or(|news| news.obstacle == Some(Obstacle::NoPrimary)) {
-            // That member may be down, or cut off from the others.
+            // The source may be down or cut off from the others, so the next member is asked.
             let ids = || set.members.nodes.iter().map(|node| node.id);
             source = ids().skip_while(|id| *id != source).skip(1).chain(ids()).next().unwrap_or(source);
         }

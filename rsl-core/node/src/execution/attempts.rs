@@ -1,7 +1,7 @@
-//! Which sources are asked for a state, and for how long [XFER-52].
+//! Decides which sources a replica asks for a copy of the state, and for how long [XFER-52].
 //!
-//! A keep-alive shows that a source runs, but not that its application will ever write. Nothing tells a slow application from one
-//! that hangs. So a source that only keeps alive is not given up: the next one is asked beside it, and the faster one wins.
+//! A keep-alive shows that a source runs, but its application may be slow or may hang, and the receiver cannot tell which. So the receiver
+//! keeps a source that only sends keep-alives, asks the next source in parallel, and takes the copy that arrives first.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use crate::types::Instant;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
 const EARLIER_RELEASE: Duration = Duration::from_secs(300);
-/// A source that keeps alive has so long for its next piece, before a primary stops executing to do the same work.
+/// How long a source that sends keep-alives may take for its next piece, before a primary is asked to pause for a copy too.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
-/// So many sources that have stood still are remembered.
+/// The maximum number of stalled sources that are remembered.
 const MAX_STALLED: usize = 64;
 
 /// The attempts to copy one state from sources of the type `S`.
@@ -26,11 +26,11 @@ pub struct Attempts<S> {
     /// The sources that are still to be asked in this round, and the earliest time for the next round.
     round: VecDeque<S>,
     next_round: Instant,
-    /// The sources that have stood still, the latest last.
+    /// The sources that have stalled, the most recent last.
     stalled: VecDeque<S>,
     /// The oldest first.
     running: Vec<Attempt<S>>,
-    /// When a state has last moved. At first, the time of the first look.
+    /// When any copy last made progress. Initially the time of the first call of `look`.
     moved_at: Option<Instant>,
 }
 
@@ -38,12 +38,12 @@ pub struct Attempts<S> {
 struct Attempt<S> {
     source: S,
     watch: Arc<Watch>,
-    /// All bytes so far, and when the last of them came.
+    /// The bytes received so far, and when the last of them arrived.
     arrived: u64,
     heard_at: Instant,
-    /// The steps of the state so far.
+    /// The progress of the copy, in the unit of `Watch::steps`.
     steps: u64,
-    /// Since when it has moved without standing still.
+    /// Since when the copy has made progress without a stall.
     moves_since: Instant,
     /// No further source is asked before this time.
     is_alone_until: Instant,
@@ -57,14 +57,14 @@ impl<S: Copy + PartialEq> Attempts<S> {
         Attempts { timeout, round, next_round: Instant(0), stalled, running: Vec::new(), moved_at: None }
     }
 
-    /// For how long no state has moved.
+    /// For how long no copy has made progress.
     #[must_use]
     pub fn standstill(&self, now: Instant) -> Duration {
         now.since(self.moved_at.unwrap_or(now))
     }
 
-    /// Gives up the attempts that are of no use, and may begin one. The driver calls this often, and tells each [`Watch`] what
-    /// arrives. `sources` names those of a new round, the best first.
+    /// Cancels useless attempts, and may begin a new one. The driver calls this often, and reports received bytes to each [`Watch`].
+    /// `sources` returns the sources for a new round, the best first.
     pub fn look(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
         self.note_progress(now);
         self.give_up_silent(now);
@@ -79,7 +79,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
         let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
         let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
         let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
-        // A source that has cost one timeout costs no second one.
+        // A source that has stalled before does not delay the next source by another timeout.
         let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
         let is_at_work = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
         let watch = Arc::new(Watch::new(is_at_work && self.standstill(now) < SPARES_PRIMARY));
@@ -96,18 +96,18 @@ impl<S: Copy + PartialEq> Attempts<S> {
         Some((source, watch))
     }
 
-    /// Ends all attempts, because one has brought its copy or none is wanted.
+    /// Cancels all attempts, because a copy is complete or is not needed.
     pub fn give_up(&mut self) {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
     }
 
-    /// An attempt that has moved for a whole timeout ends those that have received less. So the foremost one is never lost to
-    /// another, and a source that sends a piece now and then does not end one that catches up.
+    /// An attempt that has made steady progress for a whole timeout cancels the attempts that have received less. So the leading attempt is
+    /// never cancelled by another, and a source that only trickles does not cancel an attempt that is catching up.
     fn note_progress(&mut self, now: Instant) {
         let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
         for attempt in &mut self.running {
             let (watch, steps) = (&attempt.watch, attempt.watch.steps());
-            // While the receiver works on its own disk, it does not read.
+            // A receiver that is busy with its own disk does not read, so its source does not count as silent.
             if watch.arrived() > attempt.arrived || watch.is_busy() {
                 (attempt.arrived, attempt.heard_at) = (watch.arrived(), now);
             }
@@ -116,7 +116,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
             if steps > attempt.steps || watch.is_busy() {
                 attempt.is_alone_until = now + self.timeout;
-                // A refusal keeps the receiver busy too, but is no part of a state.
+                // Reading a refusal also makes the receiver busy, but is no progress of a copy.
                 if steps > 0 {
                     *moved_at = now;
                 }
@@ -134,8 +134,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
-    /// A source that has sent no keep-alive may be of an earlier release. Its oldest attempt stays open, and it is asked again
-    /// meanwhile, because that connection may as well be dead.
+    /// Cancels silent attempts. A source without keep-alives may run an earlier release, so its oldest attempt stays open for longer. The
+    /// source is asked again meanwhile, because that connection may be dead.
     fn give_up_silent(&mut self, now: Instant) {
         for (at, attempt) in self.running.iter().enumerate() {
             let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);
@@ -153,7 +153,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
 mod tests {
     use super::*;
 
-    /// Attempts with a timeout of five seconds. It looks ten times a second.
+    /// Drives `Attempts` with a timeout of five seconds, and calls `look` ten times a second.
     struct Run {
         attempts: Attempts<char>,
         sources: &'static str,
@@ -169,7 +169,7 @@ mod tests {
             Run { attempts, sources, tenths: 0, asked: Vec::new(), watches: Vec::new() }
         }
 
-        /// `send` is what the source of each open attempt does between two looks.
+        /// `send` is what the source of each open attempt does between two calls of `look`.
         fn until(&mut self, tenths: u64, send: impl Fn(char, &Watch)) {
             while self.tenths < tenths {
                 let now = Instant(0) + Duration::from_millis(100 * self.tenths);
@@ -219,7 +219,7 @@ mod tests {
         run.until(10, send);
         run.until(61, |_, _| ());
         assert_eq!((&run.asked[..], run.open()), (&[('a', 0), ('b', 60)][..], vec![('b', 60)]));
-        // The others refuse. They are asked again and again, although the silent one is asked too.
+        // The other sources refuse. They are asked repeatedly, and so is the silent source.
         run.until(70, |source, watch| {
             if source != 'a' {
                 watch.end();

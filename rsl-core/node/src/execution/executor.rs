@@ -8,7 +8,7 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Vote;
 
-/// Chosen votes that were left on disk are read in portions of this size [PROTO-135].
+/// Committed votes that are only on disk are read back in portions of this many bytes [PROTO-135].
 const READ_BACK: u64 = 1 << 20;
 
 /// Calls the application of a node.
@@ -20,20 +20,20 @@ pub struct Executor<'a> {
     pub host: &'a dyn Host,
 }
 
-/// What a step leaves for the driver.
+/// The result of a step, for the driver.
 pub enum Performed {
     /// Nothing.
     Done,
-    /// For the statistics: a decree with so many requests was executed, which had waited since this time.
+    /// For the statistics: a decree was executed. The values are its number of requests, and when it was queued.
     Executed(u32, Instant),
-    /// For the statistics: so many bytes were read from the log.
+    /// For the statistics: this many bytes were read back from the log.
     ReadBack(u64),
     /// Another thread has to pass this to [`Executor::save_snapshot`].
     Snapshot(Box<SnapshotSave>),
 }
 
 impl Executor<'_> {
-    /// Performs the step that the order has named.
+    /// Performs a step that `ExecutionOrder` has returned.
     pub fn perform(&self, step: Step, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
         match step {
             Step::Execute { vote, tokens, change, since } => {
@@ -62,7 +62,7 @@ impl Executor<'_> {
         Performed::Done
     }
 
-    /// Notifies the application. No serialized fast read comes between the aborts and the change of role that causes them.
+    /// Notifies the application under one lock, so that no serialized fast read runs between a change of role and its aborts.
     pub fn deliver(&self, notifications: impl IntoIterator<Item = Notification>) {
         let _lock = self.state.callbacks.exclusive();
         for notification in notifications {
@@ -94,7 +94,7 @@ impl Executor<'_> {
         if save_state {
             state.order.lock().ask(decree);
         }
-        // The engine waits for progress only if it needs a checkpoint or an election.
+        // The event is urgent only if the engine waits for it: for a checkpoint, or during an election.
         self.host.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());
     }
 
@@ -153,8 +153,8 @@ impl Executor<'_> {
         self.host.notify(Notification::ConfigurationChanged(cookie.unwrap_or(Cookie::NONE)));
     }
 
-    /// Reads a portion of votes from the log. If a vote cannot be read, or is not the one that was committed, the replica ends: the
-    /// log is damaged, so its promises cannot be trusted [HARD-376] [V7-47].
+    /// Reads a portion of votes from the log. The replica stops if a vote is unreadable or differs from the committed one: the log is
+    /// damaged then, so the promises in it cannot be trusted [HARD-376] [V7-47].
     fn read_back(&self, first: Decree, last: Decree, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
         let is_other = |vote: &&Vote| self.state.history.lock().contradicts(vote);
         let read = disk.read_votes(first, last, READ_BACK).map_err(|error| error.to_string()).and_then(

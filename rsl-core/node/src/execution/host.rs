@@ -1,4 +1,4 @@
-//! What execution needs from its driver: the callbacks of the application, a way to the loop, and the files.
+//! What execution needs from its driver: the callbacks of the application, a channel to the loop, and the files.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -14,37 +14,37 @@ use crate::wire::Vote;
 /// Writes a state while execution continues.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
-/// Loads a saved state into a fresh object, and says why that is not the state that was saved.
+/// Loads a saved state into a fresh object. The error says how the result differs from the state that was saved.
 type Load = Box<dyn FnOnce(&mut dyn Read) -> Result<(), String> + Send>;
 
-/// The test that a checkpoint has to pass before it gets its name [V7-59].
+/// The check that a checkpoint must pass before it is published under its final name [V7-59].
 pub struct Proof {
     pub(crate) run: Load,
-    /// It cannot disturb the state that executes meanwhile.
+    /// The proof cannot disturb the live state, so execution may continue while it runs.
     pub(crate) needs_no_pause: bool,
 }
 
 /// The application, and the other threads of its replica. The callbacks are those of `StateMachine`.
 pub trait Host {
-    /// Loads the state from this file. Without one, a state in memory is empty, and one on disk continues as it is.
+    /// Loads the state from a checkpoint. Without a checkpoint, a state in memory starts empty, and a state on disk stays as it is.
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool;
 
-    /// Executes the requests of a decree, each with the next of the cookies. Returns whether one has asked for a checkpoint.
+    /// Executes the requests of a decree, each with the next cookie. Returns whether any request has asked for a checkpoint.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool;
 
     /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
     ///
     /// # Errors
-    /// Then the replica ends.
+    /// When the state cannot be made durable. The replica then stops.
     fn stored_position(&self) -> io::Result<Option<StoredPosition>>;
 
     /// Writes the whole state.
     fn save(&self, into: &mut dyn Write) -> SaveAnswer;
 
-    /// The whole state, if the application can write it beside the execution.
+    /// A snapshot of the whole state, if the application can write one while execution continues.
     ///
     /// # Errors
-    /// Then there is no checkpoint or copy.
+    /// When the application fails to take the snapshot. The checkpoint or copy then fails.
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
 
     /// The proof for a checkpoint of the present state, if the application has one.
@@ -52,10 +52,10 @@ pub trait Host {
         None
     }
 
-    /// Makes a callback without a result.
+    /// Calls a callback that has no result.
     fn notify(&self, notification: Notification);
 
-    /// Gives the loop an event. Unless it is urgent, it may wait for the next turn.
+    /// Posts an event to the loop. An event that is not urgent may wait for the next turn.
     fn post(&self, event: Event, is_urgent: bool);
 
     /// Whether the start is complete, and the replica has not ended.
@@ -67,10 +67,10 @@ pub trait Host {
     /// A restart is about to execute this vote.
     fn replaying(&self, _: &Vote) {}
 
-    /// A decree is executed as a whole, or skipped because a state on disk has it. Reads may wait for that.
+    /// Reports that a decree is completely executed, or skipped because a state on disk contains it. Reads may be waiting for this.
     fn finished(&self, vote: &Vote);
 
-    /// A save has begun or ended, or the state has arrived. Waiting reads have to be judged again.
+    /// Rechecks the waiting reads, because a save has begun or ended, or a copied state has arrived.
     fn wake_readers(&self) {}
 }
 

@@ -1,4 +1,4 @@
-//! The half of a node that calls the application. It runs beside the loop, so that a slow callback delays no vote.
+//! The half of a node that calls the application. It runs on another thread than the loop, so that a slow callback delays no vote.
 //!
 //! [`ExecutionOrder`] says what comes next, and an [`Executor`] does it.
 

@@ -4,17 +4,17 @@ use crate::engine::{AbortReason, Command, Fate};
 use crate::shared::{Cookie, Refused};
 use crate::types::Decree;
 
-/// A callback without a result. Changes of the role, their aborts and a bootstrap have their place among the decrees, and run on the
-/// thread that asks the consensus questions. So they overlap neither [API-61].
+/// A callback without a result. Changes of role, their aborts and a bootstrap are ordered among the decrees, and run on the thread that
+/// also asks the application the engine's questions. So they overlap neither a decree nor a question [API-61].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notification {
     /// A request will not be executed with its cookie.
     Abort(Cookie, Refused),
-    /// Neither will a change of the members.
+    /// A change of the members will not be executed with its cookie.
     AbortChange(Cookie, Refused),
-    /// The replica has become primary, or has ceased to be.
+    /// The replica has become primary (`true`), or has stopped being primary.
     Status(bool),
-    /// The primary has executed all that was chosen under earlier ones.
+    /// The primary has executed everything that was committed under earlier primaries.
     PrimaryRecovered,
     /// A change of the members was executed.
     ConfigurationChanged(Cookie),

@@ -8,7 +8,7 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// The execution stays behind a transfer of votes by so many bytes at most.
+/// While votes are being fetched, execution stays at most this many bytes behind the newest one.
 const READ_AHEAD: u64 = 4 << 20;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ enum Job {
         first: Decree,
         last: Decree,
     },
-    /// Wait until the callback thread has delivered this.
+    /// Wait until the callback thread has delivered this notification.
     Notify(Notification),
     PrimaryRecovered,
     StateCopied(Decree),
@@ -44,16 +44,16 @@ pub enum Step {
     Execute {
         /// The chosen vote.
         vote: Vote,
-        /// One for each request, if any of them was submitted here.
+        /// One token for each request, if any of the requests was submitted at this replica.
         tokens: Vec<RequestToken>,
-        /// That of a change of the members that was submitted here.
+        /// The token of a change of the members that was submitted at this replica.
         change: Option<ChangeToken>,
-        /// When it entered the queue.
+        /// When the decree entered the queue.
         since: Instant,
     },
-    /// Abort what was submitted here of a decree that cannot be executed.
+    /// A decree cannot be executed: abort its requests and its change, if they were submitted at this replica.
     Abandon(Vec<RequestToken>, Option<ChangeToken>),
-    /// Read the votes from the first to the last of these decrees from the log.
+    /// Read the votes of this range of decrees, both ends included, from the log.
     ReadBack(Decree, Decree),
     /// Save a checkpoint. The second value is the next vote, if the queue knows it.
     Save(SaveRequest, Option<NextVote>),
@@ -66,9 +66,9 @@ pub enum Step {
 /// The first vote in the queue.
 #[derive(Debug)]
 pub enum NextVote {
-    /// It is in memory.
+    /// The vote is in memory.
     Known(Vote),
-    /// It has to be read from the log.
+    /// The vote has to be read from the log.
     OnDisk,
 }
 
@@ -112,26 +112,26 @@ pub struct ExecutionOrder {
     saves: Vec<SaveRequest>,
     /// A snapshot is being written. The next save waits, so that the engine gets the results in order.
     is_saving_snapshot: bool,
-    /// The executed decree that asked for a checkpoint. The next one waits until `Save` or `Release` names it.
+    /// The executed decree that asked for a checkpoint. The next decree waits until `Save` or `Release` names this one.
     asked: Option<Decree>,
     /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
     hold: bool,
-    /// Decrees are arriving from another member, and a later one may skip a command in an earlier one. So the execution stays
-    /// somewhat behind [V7-52].
+    /// Decrees are being fetched from another member, and a later decree may order a command in an earlier one to be skipped. So execution
+    /// lags behind the fetch [V7-52].
     reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
     gap: bool,
     /// Whether this replica is primary after all queued jobs.
     primary: bool,
-    /// Whether the loop has ended. Nothing waits for the engine's word then.
+    /// Whether the loop has ended. No job then waits for a decision of the engine.
     is_engine_gone: bool,
     /// Whether the thread ends after the queued jobs.
     stopping: bool,
-    /// Whether it has ended. That is early after a panic.
+    /// Whether the execution thread has ended. After a panic it ends before its jobs are done.
     has_ended: bool,
     /// The commands that were accepted too late for the engine.
     late: Vec<Command>,
-    /// The notifications whose turn it is. The callback thread takes them.
+    /// The notifications that are due. The callback thread takes them.
     due: Vec<Notification>,
     /// How many notifications were queued, have become due, and were delivered. Execution waits while one is due.
     queued: u64,
@@ -146,8 +146,8 @@ impl ExecutionOrder {
         ExecutionOrder { limit, ..ExecutionOrder::default() }
     }
 
-    /// Adds the jobs of a turn. Also opens or closes the admission when the role changes. If there are notifications among
-    /// them, returns the number of the last one.
+    /// Queues the jobs of a turn, and opens or closes the admission when the role changes. Returns the number of the last notification
+    /// among these jobs, if there is any.
     pub fn submit(
         &mut self,
         state: &NodeState,
@@ -193,8 +193,8 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Requests are refused from here on. Those that did not reach the engine are aborted like the others, before the
-    /// notification [API-80] [API-105].
+    /// Closes the admission. Requests that did not reach the engine are aborted like all others, before the application is notified of the
+    /// demotion [API-80] [API-105].
     fn demoted(&mut self, state: &NodeState) {
         aborts(state.admission.close(), Refused::NotPrimary).for_each(|abort| self.notify(abort));
         self.primary = false;
@@ -203,7 +203,7 @@ impl ExecutionOrder {
         self.notify(Notification::Status(false));
     }
 
-    /// Says whether votes are being fetched. The execution has to be woken afterwards.
+    /// Records whether votes are being fetched. The caller must wake the execution thread afterwards.
     pub(crate) const fn set_reading_ahead(&mut self, yes: bool) {
         self.reads_ahead = yes;
     }
@@ -217,7 +217,7 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Decides what the execution thread does next. It has finished its last step.
+    /// Decides what the execution thread does next. The thread calls this after it has finished its last step.
     pub fn next(&mut self, state: &NodeState) -> Due {
         if self.performer == Performer::Loop {
             return Due::Nothing;
@@ -235,8 +235,8 @@ impl ExecutionOrder {
         assert!(self.bytes == 0 || !self.jobs.is_empty(), "only queued votes count against the limit");
     }
 
-    /// Gives the loop the next step, if that only executes requests on a state in memory, and the execution thread is idle.
-    /// [`take_back`](Self::take_back) must follow.
+    /// Lets the loop perform the next step, if that step only executes requests on a state in memory and the execution thread is idle. The
+    /// loop must call [`take_back`](Self::take_back) afterwards.
     pub fn lend(&mut self, state: &NodeState) -> Option<Step> {
         let is_plain =
             matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if vote.reconfiguration().is_none());
@@ -245,18 +245,18 @@ impl ExecutionOrder {
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
             || state.service.breadcrumb.is_watching()
-            // Without a snapshot, execution waits for the whole copy.
+            // Without a snapshot, sending the state blocks execution until the copy is complete.
             || state.stored.sending.is_locked()
         {
             return None;
         }
-        // Nothing else is due before the first job, but that may have to wait.
+        // Nothing precedes the first job, but that job itself may have to wait.
         let Due::Step(step) = self.decide(state) else { return None };
         self.performer = Performer::Loop;
         Some(step)
     }
 
-    /// The loop has ended the step that it was lent. After one that is not whole, no further decree is executed.
+    /// Ends the step that was lent to the loop. If the step did not complete, no further decree is executed.
     pub fn take_back(&mut self, is_whole: bool) {
         assert_eq!(self.performer, Performer::Loop, "only a lent step comes back");
         self.performer = Performer::Nobody;
@@ -278,7 +278,7 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
-            // What was not read to its end is left to the next start.
+            // The fetch is incomplete and may lack a skip, so the queued decrees are left to the next start.
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
@@ -304,12 +304,12 @@ impl ExecutionOrder {
         if self.reach() {
             return Due::Notifications;
         }
-        // Only decrees wait for the engine. Its word on a checkpoint may need a question that follows a notification.
+        // Only decrees wait for the engine: its decision on a checkpoint may need a question that is queued after a notification.
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
         let waits = self.hold || self.asked.is_some() || is_near;
-        // A restart refuses a state on disk that is ahead of the log.
+        // A state on disk must not get ahead of the log, because a restart would refuse it.
         let is_early = state.stored.is_on()
             && matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if !state.progress.is_logged(vote.decree()));
         let is_held = (waits && self.jobs.front().is_some_and(Job::is_decree)) || (is_early && has_loop);
@@ -334,7 +334,7 @@ impl ExecutionOrder {
                 }
             }
             Job::ReadBack { first, last } => {
-                // Votes that are only on disk are not executed during the end, nor are the decrees after them [HARD-349].
+                // During shutdown, votes that are only on disk are not executed, nor are the decrees after them [HARD-349].
                 self.gap |= self.stopping;
                 if self.gap { Step::Abandon(Vec::new(), None) } else { Step::ReadBack(first, last) }
             }
@@ -354,19 +354,19 @@ impl ExecutionOrder {
         (!self.due.is_empty()).then(|| (std::mem::take(&mut self.due), self.reached))
     }
 
-    /// The application has got the notifications up to this number.
+    /// Records that the application has received the notifications up to this number.
     pub const fn delivered(&mut self, last: u64) {
         assert!(last >= self.delivered, "notifications are delivered in order");
         self.delivered = last;
     }
 
-    /// Whether the application has got the notification with this number.
+    /// Whether the application has received the notification with this number.
     #[must_use]
     pub const fn is_delivered(&self, number: u64) -> bool {
         self.delivered >= number
     }
 
-    /// Whether the application has been told all about its role, which is that of a primary or not.
+    /// Whether the application has received all notifications, including `PrimaryRecovered` if `is_primary`.
     #[must_use]
     pub const fn is_told(&self, is_primary: bool) -> bool {
         self.delivered == self.queued && (self.is_recovered || !is_primary)
@@ -378,7 +378,7 @@ impl ExecutionOrder {
         self.jobs.len()
     }
 
-    /// The loop has ended. Execution continues to the notifications that come before the end of the replica.
+    /// Records that the loop has ended. Execution continues, so that the notifications before the stop are still delivered.
     pub fn engine_gone(&mut self, state: &NodeState) {
         state.progress.set_lease(None);
         self.is_engine_gone = true;
@@ -390,12 +390,12 @@ impl ExecutionOrder {
         self.stopping = true;
     }
 
-    /// The execution thread has ended. Notifications do not wait for it any more.
+    /// Records that the execution thread has ended, so that notifications do not wait for it.
     pub const fn ended(&mut self) {
         self.has_ended = true;
     }
 
-    /// The notifications that are left when the execution thread has ended, and the aborts of all that has not reached the
+    /// Returns the notifications that are left after the execution thread has ended, and aborts for all requests that have not reached the
     /// engine [PROTO-168].
     pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
         self.reach_all();
@@ -411,7 +411,7 @@ impl ExecutionOrder {
         self.is_recovered = self.primary;
     }
 
-    /// Puts votes from the log in front of all other jobs. `rest`: the decrees after them that are still only there.
+    /// Queues votes from the log before all other jobs. `rest` is the range of later decrees that are still only on disk.
     pub(super) fn read_back(&mut self, votes: Vec<Vote>, rest: Option<(Decree, Decree)>, since: Instant) {
         if let Some((first, last)) = rest {
             self.jobs.push_front(Job::ReadBack { first, last });
@@ -422,7 +422,7 @@ impl ExecutionOrder {
         }
     }
 
-    /// A decree cannot be executed.
+    /// Records that a decree cannot be executed, so that no later decree is.
     pub(super) const fn note_gap(&mut self) {
         self.gap = true;
     }
@@ -435,7 +435,7 @@ impl ExecutionOrder {
         !self.stopping && !self.is_engine_gone
     }
 
-    /// Whether the execution has ended, or will stand until the present save has.
+    /// Whether execution has ended, or is blocked by another save until the current save ends.
     #[must_use]
     pub fn stands_at_save(&self) -> bool {
         !self.saves.is_empty() || !self.has_loop() || self.gap
@@ -465,7 +465,7 @@ impl ExecutionOrder {
         self.reached > before
     }
 
-    /// Makes all notifications due, and drops the jobs that nobody will do.
+    /// Makes all notifications due, and drops all other jobs.
     fn reach_all(&mut self) {
         self.jobs.retain(|job| matches!(job, Job::Notify(_)));
         self.bytes = 0;

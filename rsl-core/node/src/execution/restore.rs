@@ -1,4 +1,4 @@
-//! The application, as a restart or a replay calls it.
+//! Adapts the application to the restore of a restart or a replay.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -22,13 +22,13 @@ pub struct Restoring<'a> {
     executor: Executor<'a>,
     /// The directory with the checkpoints.
     directory: &'a Path,
-    /// Whether the application is asked for a state on disk, and what has followed from its answer.
+    /// Whether the application is asked for the position of a state on disk, and how the start resumes from that position.
     resumes: bool,
     resume: Option<Resume>,
     provenance: Provenance,
     /// The hashes of the history in the identity file.
     hashes: Vec<(Decree, u64)>,
-    /// The disk of a start.
+    /// The disk with the directory. `None` in a replay.
     disk: Option<Arc<dyn Disk>>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Restoring<'a> {
         Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
     }
 
-    /// Whether the application is given the checkpoint. One with a state on disk may not need it, and one under repair gets none.
+    /// Whether the application gets the checkpoint. A state on disk may not need it, and a state under repair never gets it.
     fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host } = self.executor;
         let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
@@ -70,8 +70,8 @@ impl<'a> Restoring<'a> {
         Ok(!self.is_under_repair(reached) && needs)
     }
 
-    /// An agreed digest follows its decree in the log [V7-58]. So does a skip, and logs may have come here without the repairs file
-    /// [V7-52].
+    /// Scans the log for agreed digests and skips before the replay, because both follow the decree that they concern. The skips matter if
+    /// the logs were copied here without the repairs file [V7-58] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
         let is_needed =
@@ -81,12 +81,12 @@ impl<'a> Restoring<'a> {
                 service.note_skips(vote);
                 service.note_agreed(vote);
             });
-            // A primary proposes only the digest of a committed decree, so it holds whether or not its own entry is committed.
+            // A primary proposes only the digest of a committed decree, so the digest is valid even if its own entry is uncommitted.
             end.unproved.iter().for_each(|vote| service.note_agreed(vote));
         }
     }
 
-    /// Whether the application has to wait for a repair. Its state would begin after `reached` [V7-50] [V7-52].
+    /// Whether the application has to wait for a repair. `reached` is the last decree in the state that it would load [V7-50] [V7-52].
     fn is_under_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
         state.service.breadcrumb.pass(reached);

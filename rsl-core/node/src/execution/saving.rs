@@ -1,4 +1,4 @@
-//! Saves and proves checkpoints: between two decrees, or beside the execution where that cannot disturb the application.
+//! Saves and proves checkpoints: between two decrees, or concurrently with execution where that cannot disturb the application.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
@@ -9,7 +9,7 @@ use crate::shared::NodeState;
 use crate::storage::{SaveAnswer, StoredPosition};
 use crate::wire::Vote;
 
-/// The part of a save that runs beside the execution.
+/// The part of a save that runs concurrently with execution.
 pub struct SnapshotSave {
     request: SaveRequest,
     rest: Rest,
@@ -19,12 +19,12 @@ enum Rest {
     /// The state is still to be written, with this vote in its header.
     Write(Snapshot, Vote, Option<Proof>),
     Prove(Draft, Proof),
-    /// It waits for an agreed digest.
+    /// The checkpoint waits for an agreed digest.
     Publish(Draft),
 }
 
 impl Executor<'_> {
-    /// Fast reads may run meanwhile, but without a snapshot no decree is executed [XFER-36] [XFER-37].
+    /// Begins a save. Fast reads may run meanwhile, but without a snapshot no decree is executed [XFER-36] [XFER-37].
     pub(super) fn save(
         &self,
         request: SaveRequest,
@@ -33,7 +33,7 @@ impl Executor<'_> {
     ) -> Performed {
         if !self.state.allows_saving() {
             self.end_save(SaveOutcome::Refused);
-            // A permission that has overtaken the refusal still counts.
+            // The application may have allowed saving again before the engine gets the refusal, so the permission is repeated.
             if self.state.allows_saving() {
                 self.host.post(Event::Command(Command::AllowSaveState(true)), true);
             }
@@ -62,8 +62,8 @@ impl Executor<'_> {
         self.end_save(SaveOutcome::Failed);
     }
 
-    /// Continues a save beside the execution. That may wait for it, so the driver wakes it afterwards. A save that waits for an agreed
-    /// digest is returned, and the driver calls again after a short pause.
+    /// Continues a save concurrently with execution. Execution may be waiting for the save, so the driver wakes it afterwards. A save that
+    /// still waits for an agreed digest is returned, and the driver calls again after a short pause.
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) -> Option<Box<SnapshotSave>> {
         let SnapshotSave { request, rest } = save;
         let draft = match rest {
@@ -94,7 +94,7 @@ impl Executor<'_> {
         None
     }
 
-    /// Returns a checkpoint that no agreed digest covers yet, and otherwise the result of its save [V7-58].
+    /// Returns the draft if it must wait for an agreed digest. Otherwise publishes or discards it, and returns the result as `Err` [V7-58].
     fn hold_or_publish(
         &self,
         request: &SaveRequest,
@@ -105,7 +105,7 @@ impl Executor<'_> {
         if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
             return Err(files.publish(draft));
         }
-        // The execution stands at the next save, and would never get to the digest.
+        // Waiting is useless if execution is blocked by the next save, because it would never reach the digest.
         if !self.state.order.lock().stands_at_save() && !self.state.differs() {
             return Ok(draft);
         }
@@ -119,14 +119,14 @@ impl Executor<'_> {
         self.host.proof().filter(|_| !self.is_state_ahead())
     }
 
-    /// Returns a checkpoint unless it fails its proof [V7-59].
+    /// Returns the draft unless it fails its proof [V7-59].
     fn prove(&self, draft: Draft, proof: Option<Proof>, disk: &dyn ExecutionDisk) -> Result<Draft, Saved> {
         let Some((files, proof)) = disk.files().zip(proof) else { return Ok(draft) };
         files.check(draft, |reader| {
             let failure =
                 (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
                     .err();
-            // The application is not to blame for a file that it could not read to its end.
+            // A read error or a shutdown does not count as a failed proof.
             if failure.is_none() || (!reader.has_failed() && self.state.order.lock().has_loop()) {
                 self.state.service.failed_proof.lock().clone_from(&failure);
             }
@@ -175,7 +175,7 @@ impl Executor<'_> {
             .ok_or_else(|| io::Error::other(format!("the vote of decree {next} is not known")))
     }
 
-    /// Writes the state while the execution waits. Returns what need not keep it waiting.
+    /// Writes the state while execution waits. Returns the rest of the save, if that can run concurrently with execution.
     fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) -> Option<Rest> {
         self.state.progress.set_saving(true);
         self.host.wake_readers();
@@ -209,12 +209,12 @@ impl Executor<'_> {
         }
     }
 
-    /// Whether a state in memory is missing, or is that after a later decree than the last executed one.
+    /// Whether a state in memory is missing, or is a copy that is ahead of the last executed decree.
     fn is_state_ahead(&self) -> bool {
         !self.state.stored.is_on() && self.state.progress.executed() < self.state.stored.skips_through()
     }
 
-    /// Has the application make its state on disk durable. The replica ends if that lacks something.
+    /// Has the application make its state on disk durable. The replica stops if that fails, or the state lacks an executed decree.
     pub(super) fn sync_store(&self) -> io::Result<StoredPosition> {
         let stored = self.host.stored_position().and_then(|said| self.state.stored.check(said));
         stored.inspect_err(|error| self.fail(format!("its state is not durable: {error}")))
@@ -233,7 +233,7 @@ impl Executor<'_> {
     }
 }
 
-/// Writes a checkpoint. The error is the result of a save that ends here.
+/// Writes an unpublished checkpoint. `Err` is the result of a save that has already ended.
 fn draft(
     request: &SaveRequest,
     next_vote: &Vote,
@@ -246,7 +246,7 @@ fn draft(
     }
 }
 
-/// The end of a replica does not wait for a whole checkpoint.
+/// A stream that fails when the replica stops, so that the shutdown does not wait for a whole checkpoint.
 struct WhileRunning<'a, T>(T, &'a NodeState);
 
 impl<T> WhileRunning<'_, T> {

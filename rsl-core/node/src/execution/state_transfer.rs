@@ -1,6 +1,6 @@
-//! Both ends of the copy of a state on disk. A replica whose own state is older than its checkpoint executes nothing before it has
-//! the copy, but follows the log meanwhile. So catching up ends, however long the copy takes. The repair of a `Replicated` copies a state
-//! in the same way, also one in memory.
+//! Sends and receives the copy of a state on disk. A replica whose state is older than its checkpoint executes nothing until it has the
+//! copy, but keeps following the log. So it catches up, however long the copy takes. The repair of a `Replicated` copies a state in the
+//! same way, even a state in memory.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
@@ -17,20 +17,20 @@ use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
 use crate::wire::admin::{Answer, Request};
 use crate::wire::codec::{Reader, put_ballot};
 
-/// So many bytes after a state are read at most.
+/// The maximum number of bytes that are read after a state.
 const LONGEST_TRAILER: u64 = 4096;
-/// How long a copy without a ballot waits for the word that its decree is chosen. That word may need this replica's vote.
+/// How long a copy without a ballot waits to learn that its decree is committed. The commit may need this replica's vote.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
 /// A state on disk between two decrees. Without a snapshot of the application, execution waits until this is dropped.
 pub struct WholeState<'a> {
-    /// The last decree in it.
+    /// The last decree that the state contains.
     pub decree: Decree,
     /// The last configuration that the replica has executed.
     pub configuration: Configuration,
-    /// Writes it.
+    /// Writes the state.
     pub write: WriteState<'a>,
 }
 
@@ -39,9 +39,9 @@ pub struct WholeState<'a> {
 pub enum Recipient {
     /// A member, which needs the state after this decree or a later one.
     Member(Decree),
-    /// The same, while another source is at work for it.
+    /// Like `Member`, but another source is already preparing a copy for that member.
     Spare(Decree),
-    /// A backup, which also takes its members from the answer.
+    /// A backup, which also takes the list of members from the answer.
     Backup,
 }
 
@@ -75,15 +75,15 @@ pub enum CopyStep {
 #[derive(Clone, Copy, Debug)]
 pub struct CopyPosition {
     decree: Decree,
-    /// The promise of the source. All that it has executed was chosen under this ballot or a lower one. Earlier releases send none,
-    /// nor does a source that may have lost its promise.
+    /// The source's promised ballot. Everything that the source has executed was committed under this ballot or a lower one. `None` if the
+    /// source runs an earlier release, or may have lost its promise.
     promised: Option<Ballot>,
 }
 
 impl CopyPosition {
-    /// Judges a copy that has been complete for so long. A restart refuses a state that is ahead of the log, so the log has to reach its decree for
-    /// good: the votes before it are known to be chosen, or they come from a primary that has all that the source has executed. The
-    /// first alone would not do, because the set may choose nothing more until this replica has its state.
+    /// Decides on a copy that has been complete for `waited`. A restart refuses a state that is ahead of the log, so the log must reach the
+    /// copy's decree with votes that are final: they are known to be committed, or their ballot is at least the source's promise. The first
+    /// condition alone is not enough, because the set may commit nothing more until this replica has its state.
     #[must_use]
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
         let CopyPosition { decree, promised } = self;
@@ -113,7 +113,7 @@ impl<'a> Executor<'a> {
         let turn =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
-        // After a restart the state may be ahead of the execution, which may not advance before the receiver has its copy and votes.
+        // After a restart the state may be ahead of execution, which may be unable to advance until the receiver has its copy and votes.
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
         let at_least = match recipient {
@@ -129,9 +129,9 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
-            // A backup names the members, which may have changed in between. No vote follows a change before that is decided, and a
-            // start executes every decided change. So none lies before `decree` if nothing chosen waits and the log has lost
-            // nothing. A copied state may be at an undecided change itself. That has no requests, and the backup then leaves it out.
+            // A backup names the members, so no change of the members may lie between the executed decree and `decree`. No vote follows an
+            // undecided change, and a start executes every decided one. So that holds if no committed decree waits and the log is complete.
+            // A copied state may end at an undecided change, but that has no requests, and the backup leaves it out.
             let (executed, has_whole_log) =
                 (state.progress.executed(), state.stored.promised.lock().is_some());
             if state.progress.passed() > executed {
@@ -164,7 +164,7 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
-    /// The answer to a member that must not have the state of this replica [V7-45] [V7-47].
+    /// The refusal for a member that must not get this replica's state, or `None` if it may [V7-45] [V7-47].
     #[must_use]
     pub fn refuse_member(self, request: &Request) -> Option<Answer> {
         let why = match request {
@@ -177,8 +177,8 @@ impl<'a> Executor<'a> {
         Some(Answer::Failed(why.to_owned()))
     }
 
-    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot in the same form. A keep-alive
-    /// may stand between any two writes.
+    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot, framed like the state. Keep-alives may be
+    /// sent between any two writes.
     ///
     /// # Errors
     /// When the connection or the application fails.
@@ -190,7 +190,7 @@ impl<'a> Executor<'a> {
                 send(Answer::State(decree, configuration.number, (*configuration.members).clone()))?;
                 let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
-                // A backup or an earlier release does not read that far, and may have closed the connection.
+                // A backup or an earlier release does not read the ballot, and may have closed the connection.
                 let _ = promised.map(|promised| send_ballot(promised, into));
                 Ok(())
             }
@@ -198,7 +198,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Whether a copy that has begun is still of use.
+    /// Whether the replica still needs a copy that is in progress.
     #[must_use]
     pub fn wants_state(&self) -> bool {
         self.state.order.lock().has_loop()
@@ -231,7 +231,7 @@ impl<'a> Executor<'a> {
                 let mut file = files
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
                     .map_err(io::Error::other)?;
-                // Only the application of a `Replicated` cannot seek, and does not know the path.
+                // Only a `Replicated` is sure to read the file once and in order: it can neither seek nor open the path.
                 if self.state.service.is_on() {
                     files.read_once(&mut file)?;
                 }
@@ -268,7 +268,7 @@ fn send_ballot(ballot: Ballot, into: &mut dyn Write) -> io::Result<()> {
     send_state(into, |into| into.write_all(&bytes))
 }
 
-/// The ballot after a state, if one arrives. The state is complete without it.
+/// Reads the ballot that follows a state, if the source sends one. The state is complete without it.
 fn receive_ballot(stream: &mut dyn Read, watch: &Watch) -> Option<Ballot> {
     let mut bytes = Vec::new();
     watch.receive_state(&mut stream.take(LONGEST_TRAILER), &mut bytes).ok()?;

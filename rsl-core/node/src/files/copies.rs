@@ -1,4 +1,4 @@
-//! Both ends of the copy of a checkpoint between members. One that breaks off continues where it has ended [XFER-55].
+//! Sends and receives a checkpoint between members. An interrupted copy resumes where it stopped [XFER-55].
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -13,29 +13,29 @@ use rsl_core_storage::{CopyRequest, OpenMode, PartialCopy, PublishError, continu
 
 use super::Files;
 
-/// A checkpoint stays for this long after a transfer of it has broken off.
+/// How long the source keeps a checkpoint after a transfer of it was interrupted.
 const KEPT: Duration = Duration::from_secs(120);
-/// The member in the ballot of a request for the rest of a checkpoint. Its ballot number and configuration hold the offset.
+/// The member id in the ballot that marks a request to resume a copy. The ballot number and the configuration hold the offset.
 const RESUMES: &str = "RSLresume";
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     /// Held during a copy that can be resumed.
     turn: Mutex<()>,
-    /// What has arrived, and whether its source has answered the last attempt.
+    /// The partial copy, and whether its source has answered the last attempt.
     partial: Mutex<Option<(PartialCopy, bool)>>,
-    /// For each checkpoint, the number of transfers that send it, and until when it stays after those.
+    /// For each checkpoint: the number of transfers that are sending it, and until when it is kept after they end.
     lent: Mutex<BTreeMap<Decree, (u32, Duration)>>,
 }
 
 /// What has happened to a transfer at its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sending {
-    /// It begins.
+    /// The transfer begins.
     Begins,
-    /// All bytes have left.
+    /// All bytes were sent.
     Done,
-    /// It has broken off.
+    /// The transfer was interrupted.
     Broken,
 }
 
@@ -46,8 +46,8 @@ impl Copies {
 }
 
 impl Files {
-    /// Turns the request for a checkpoint into one for the rest of the partial copy, where that is as good. `after`: it would replace the
-    /// state of a replica whose log ends at this decree. Returns the source and the size. It does not wait for the disk.
+    /// Changes a request for a checkpoint so that it resumes the partial copy, if that copy serves as well. `after` is the end of this
+    /// replica's log, if the copy is to replace its state. Returns the source and the size. Does not wait for the disk.
     pub(crate) fn resume(
         &self,
         request: &mut Header,
@@ -74,7 +74,7 @@ impl Files {
         found
     }
 
-    /// Copies a checkpoint from a learn stream. With its source, what has arrived is kept if the stream breaks off.
+    /// Copies a checkpoint from a learn stream. If `from` is given, an interrupted copy is kept so that it can be resumed.
     pub fn copy_from(
         &self,
         from: Option<SocketAddrV4>,
@@ -106,7 +106,7 @@ impl Files {
         })
     }
 
-    /// Deletes a partial copy that a checkpoint has overtaken.
+    /// Deletes the partial copy unless it is newer than the current checkpoint.
     pub(super) fn drop_overtaken_copy(&self) {
         let Some(_turn) = self.copies.turn.try_lock() else { return };
         if self
@@ -130,7 +130,7 @@ impl Files {
         continuation(&*file, u64::from(request.configuration) << 32 | u64::from(request.ballot.id)).ok()
     }
 
-    /// Keeps a checkpoint while it is sent, and for a while after that has broken off.
+    /// Protects a checkpoint from deletion while it is sent, and for a while after an interrupted transfer.
     pub fn note_sending(&self, decree: Decree, news: Sending) {
         let (mut lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
         let (running, until) = lent.entry(decree).or_default();

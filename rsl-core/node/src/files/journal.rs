@@ -1,4 +1,4 @@
-//! Opens a journal, and replaces its file when that is full.
+//! Opens a journal, and rotates its file when the file is full.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use rsl_core_storage::{
     Disk, EarlierRuns, FullJournal, Journal, LockError, SpareJournal, set_damaged_journal_aside,
 };
 
-/// Opens a journal with files of `size` bytes. A new one takes its id from `random`. With `repairs`, a new one takes the place of a
-/// damaged one.
+/// Opens a journal with files of `size` bytes. A new journal takes its id from `random`. With `repairs`, a damaged journal is set aside and
+/// replaced.
 ///
 /// # Errors
 /// When somebody else uses the directory, or the disk fails.
@@ -25,17 +25,17 @@ pub fn open_journal(
     Journal::open_with_id(Arc::clone(disk), directory, size, (random >> 33) as u32)
 }
 
-/// Calls [`FullJournal::release`] while the journal continues. If that fails, it stops the replica whose log cannot be synced.
+/// Calls [`FullJournal::release`] in the background. If a log cannot be synced, the implementation stops that log's replica.
 pub trait Releaser {
     /// Begins to release a file.
     fn begin(&mut self, full: FullJournal);
 
-    /// Waits for the file of the last [`begin`](Self::begin). `None` if there is none, or it could not be released.
+    /// Waits for the file of the last [`begin`](Self::begin). `None` if there is no such file, or its release has failed.
     fn finish(&mut self) -> Option<SpareJournal>;
 }
 
-/// If the file of the journal in `directory` is full, continues with another one while the logs with records in the full one are
-/// synced. The file before that is used again. If a log cannot be synced, the full file stays: the next start of that replica needs it.
+/// If the journal's file is full, switches to another file, and has `releaser` sync the logs with records in the full one. The file of the
+/// previous rotation is reused. If a log cannot be synced, the full file is kept for the next start of that log's replica.
 pub fn rotate_journal(journal: &mut Journal, directory: &Path, releaser: &mut impl Releaser) {
     if !journal.is_full() {
         return;

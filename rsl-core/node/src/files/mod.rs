@@ -1,4 +1,4 @@
-//! The files of a running replica, apart from the log that it appends to: saves and copies checkpoints, and deletes old files.
+//! The files of a running replica other than its open log: saves and copies checkpoints, and deletes old files.
 
 mod copies;
 mod journal;
@@ -55,13 +55,13 @@ pub struct Files {
     checkpoint: AtomicU64,
     /// For the metrics.
     checkpoints: Mutex<Checkpoints>,
-    /// The caller names the members, so a restart needs no checkpoint for them.
+    /// The caller of the start names the members, so a restart does not need a checkpoint to know them.
     pub(crate) has_members: bool,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
-    /// What the identity file has to hold. The second lock is held while it is written, so that no older contents overtake newer ones.
+    /// The newest contents for the identity file, and a lock for writing it, so that older contents never overwrite newer ones.
     identity: (Mutex<Option<DirectoryRecord>>, Mutex<()>),
 }
 
@@ -80,7 +80,7 @@ pub struct FileSettings {
     pub alert_space: u32,
     /// The maximum rate for writing a checkpoint, in bytes per second; 0 means no limit.
     pub checkpoint_rate: u64,
-    /// Old files go early when fewer bytes are free.
+    /// When fewer bytes are free, old files are deleted before their retention ends.
     pub reserve: u64,
 }
 
@@ -133,7 +133,7 @@ pub enum Saved {
     Failed,
 }
 
-/// A checkpoint that is written, and does not count yet.
+/// A checkpoint that is written, but not published yet.
 pub(crate) struct Draft {
     file: UnpublishedCheckpoint,
     decree: Decree,
@@ -172,17 +172,17 @@ impl Files {
         }
     }
 
-    /// Notes a write of the log, to which background work yields.
+    /// Records the duration of a log write. Background work pauses accordingly.
     pub(crate) fn note_log_write(&self, took: Duration) {
         self.log_time.add(took);
     }
 
-    /// For a piece of background work that begins now.
+    /// The pacer for a piece of background work that begins at this call.
     pub(crate) fn pacer(&self) -> Pacer {
         Pacer::new(&self.log_time, &self.timer)
     }
 
-    /// A stream of a copy: it makes room, yields to the log, and keeps the rate of the settings.
+    /// Wraps the stream of a copy, so that it frees disk space, yields to the log, and keeps to the checkpoint rate.
     fn copying<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
         let stream = Yielding(self.making_room(stream), Some(self.pacer()));
         RateLimited::new(stream, self.settings.checkpoint_rate, &*self.timer)
@@ -249,7 +249,7 @@ impl Files {
         record.map_or(Ok(()), |record| self.directory.write_record(&record))
     }
 
-    /// Stores or removes the mark that this replica returns without its history.
+    /// Stores or removes the mark that this replica has lost its history and has to learn it again.
     pub fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
         self.directory.keep_return_mark(mark)
     }
@@ -270,7 +270,7 @@ impl Files {
         self.drop_overtaken_copy();
     }
 
-    /// Learners are offered only the old logs that still exist [XFER-4].
+    /// Drops deleted logs from the index, so that members that catch up are offered only existing logs [XFER-4].
     fn forget_deleted_logs(&self) {
         let older = self.index.older_files();
         if !older.is_empty()
@@ -378,7 +378,7 @@ impl Files {
         self.draft(request, next_vote, write).map_or_else(|ended| ended, |draft| self.publish(draft))
     }
 
-    /// The first half of a save. The error is the result of one that ends here.
+    /// The first half of a save. `Err` is the result of a save that was refused or has failed.
     pub(crate) fn draft(
         &self,
         request: &SaveRequest,
@@ -404,7 +404,7 @@ impl Files {
         }
     }
 
-    /// Ends a save whose state `check` refuses.
+    /// Runs `check` on the draft. If the check fails, discards the draft and returns the result of the failed save.
     pub(crate) fn check(
         &self,
         draft: Draft,
@@ -424,7 +424,7 @@ impl Files {
 
     /// The second half of a save.
     pub(crate) fn publish(&self, draft: Draft) -> Saved {
-        // The header of a checkpoint cannot grow, so the hash of its history is in the identity file. The node retries a failed write.
+        // The checkpoint header has no room for the history's hash, so the identity file holds it. The node retries a failed write.
         let _ = self.write_identity();
         let info = match draft.file.publish(&self.directory) {
             Ok(info) => info,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Shorter pauses for a rate, and for the log, are accumulated.
+/// The shortest sleeps for a rate limit, and for yielding to the log. Shorter delays accumulate.
 const PAUSE: Duration = Duration::from_millis(5);
 const SHORTEST_YIELD: Duration = Duration::from_millis(1);
-/// The end of a replica may have to wait for a pause.
+/// The longest sleep for yielding to the log, because a shutdown may have to wait for it.
 const LONGEST_YIELD: Duration = Duration::from_millis(100);
 
 /// The time, for pacing and for metrics. No decision depends on it.
@@ -53,13 +53,13 @@ impl LogTime {
     }
 }
 
-/// Lets one piece of background work yield to the log: it pauses for as long as the log has been writing beside it. So it runs at
-/// full speed beside an idle log, slows down as the log gets busier or slower, and keeps half of its speed in any case.
+/// Makes one piece of background work yield to the log: the work pauses for as long as the log has been writing meanwhile. So it runs at
+/// full speed while the log is idle, slows down as the log gets busier or slower, and keeps at least half of its speed.
 #[derive(Debug)]
 pub struct Pacer {
     log: Arc<LogTime>,
     timer: Arc<dyn Timer>,
-    /// The time, and that of the log, at the end of the last pause.
+    /// The timer's time and the log's total write time, at the end of the last pause.
     resumed: (Duration, Duration),
 }
 
@@ -151,7 +151,7 @@ impl<T: Read> Read for RateLimited<'_, T> {
 mod tests {
     use super::*;
 
-    /// Only sleeping advances its time.
+    /// A timer that advances only by sleeping.
     #[derive(Debug, Default)]
     struct Slept(parking_lot::Mutex<Duration>);
 
@@ -180,7 +180,7 @@ mod tests {
             pacer.pause();
             (timer.elapsed() - before).as_millis()
         };
-        // Idle, busy, with a write that began before the step, and with a disk that has hung.
+        // The cases: an idle log, a busy log, a write that began before the step, and a disk that has hung.
         assert_eq!(
             [pause_after(10, 0), pause_after(10, 3), pause_after(10, 50), pause_after(900, 900)],
             [0, 3, 10, 100]

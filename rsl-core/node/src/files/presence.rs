@@ -1,4 +1,4 @@
-//! A look at the directory of a running replica. It can write to an open file that was deleted, and would not notice [HARD-399].
+//! Checks that the files of a running replica still exist, because writes to a deleted open file would succeed unnoticed [HARD-399].
 
 use std::io;
 
@@ -10,18 +10,18 @@ use rsl_core_storage::{Listing, Whereabouts};
 use super::Files;
 use crate::shared::NodeState;
 
-/// What a look has found.
+/// The result of a check of the directory.
 #[derive(Debug)]
 pub struct Sight {
     pub(crate) place: io::Result<Whereabouts>,
-    /// The files without which a restart would fail, while this was the current checkpoint.
+    /// The missing files that a restart needs, given that `checkpoint` is the current checkpoint.
     pub(crate) lost: Vec<FileName>,
     pub(crate) checkpoint: Option<Decree>,
     pub(crate) lacks_identity: bool,
     pub(crate) is_vouched: bool,
 }
 
-/// These logs lead from the checkpoint `from`, or from the beginning, to the decree `to`. So they need not be read again.
+/// A cached result: these logs lead from the checkpoint `from`, or from the beginning, to the decree `to`.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
     from: Option<Decree>,
@@ -29,7 +29,7 @@ pub(super) struct Chain {
     logs: Vec<Decree>,
 }
 
-/// Looks at the directory, and notes there how far the application has come. It waits for the disk, so the loop must not call it.
+/// Checks the directory, and records the application's progress there. It waits for the disk, so the loop must not call it.
 pub fn look(files: &Files, state: &NodeState) -> Box<Sight> {
     state.service.breadcrumb.write_progress(&state.progress);
     let (directory, checkpoint) = (files.directory(), files.current_checkpoint());
@@ -43,7 +43,7 @@ pub fn look(files: &Files, state: &NodeState) -> Box<Sight> {
 }
 
 impl Files {
-    /// The checkpoint and the logs after it, as far as they were deleted or cut and nothing replaces them. The newest comes last.
+    /// Those of the checkpoint and the later logs that were deleted or truncated, and that no other file replaces. The newest is last.
     fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
         let (logs, next) = (self.index().files(), checkpoint.map_or(Decree::ZERO, Decree::next));
         let needed = &logs[logs.iter().rposition(|log| log.name <= next).unwrap_or(0)..];
@@ -54,7 +54,7 @@ impl Files {
         let lost: Vec<FileName> = files.filter(is_lost).map(|(name, _)| name).collect();
         let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
-        // A clean-up may have deleted them for a checkpoint that is about to become the current one.
+        // A clean-up may have deleted the files because a newer checkpoint is about to become the current one.
         let is_replaced = listing.checkpoints.last() > Some(&own);
         if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
     }

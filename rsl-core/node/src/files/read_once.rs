@@ -1,7 +1,7 @@
 //! The file with a copied state, while the application reads it from its beginning to its end.
 //!
-//! Its blocks are released as they are read. So the copy and the loaded state together need no more room than one of them, and
-//! no large file is deleted at the end, which can hold up every log on the disk for a third of a second.
+//! Its blocks are released as they are read. So the copy and the loaded state together need no more space than one of them, and no large
+//! file is deleted at the end, which can block every log on the disk for a third of a second.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::Pacer;
 use rsl_core_protocol::format::ReadAt;
 use rsl_core_storage::DiskFile;
 
-/// The most bytes that are released at a time.
+/// The number of bytes that are released at a time.
 const STEP: u64 = 512 << 10;
 
 pub(super) struct ReadOnce {

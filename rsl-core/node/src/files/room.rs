@@ -1,10 +1,10 @@
-//! Keeps room on the disk for the log. Old checkpoints and logs go before a write fails for lack of space.
+//! Keeps disk space free for the log: deletes old checkpoints and logs before a write fails for lack of space.
 
 use std::io::{self, Read, Write};
 
 use super::Files;
 
-/// The free space is looked at after so many bytes of a checkpoint.
+/// The free space is checked after this many bytes of a checkpoint.
 const STEP: usize = 1 << 20;
 
 /// The free space that a replica keeps with log files of this size.
@@ -13,7 +13,7 @@ pub fn reserve_for(max_log_len: u64) -> u64 {
 }
 
 impl Files {
-    /// Deletes old files until `bytes` can be written beside the reserve. Returns false if that much is not to be had.
+    /// Deletes old files until `bytes` are free in addition to the reserve. Returns false if that is impossible.
     pub fn make_room(&self, bytes: u64) -> bool {
         let wanted = self.settings.reserve + bytes;
         let is_short = self.directory().free_space().is_ok_and(|free| free < wanted);
@@ -25,7 +25,7 @@ impl Files {
         }
     }
 
-    /// Makes room while the bytes of a checkpoint pass. Its size is not known before.
+    /// Wraps the stream of a checkpoint, whose size is not known in advance, so that it frees space as the bytes pass.
     pub(super) fn making_room<T>(&self, stream: T) -> MakingRoom<'_, T> {
         MakingRoom { stream, files: self, unchecked: STEP }
     }
@@ -42,7 +42,7 @@ impl<T> MakingRoom<'_, T> {
         self.unchecked += bytes;
         if self.unchecked >= STEP {
             self.unchecked = 0;
-            // A checkpoint may use the reserve: when it is complete, its predecessor and the logs before it can go.
+            // A checkpoint may use the reserve: once it is complete, the previous checkpoint and the older logs can be deleted.
             self.files.make_room(bytes as u64);
         }
     }

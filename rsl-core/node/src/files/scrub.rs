@@ -1,4 +1,4 @@
-//! Reads all files of a running replica again from time to time, so that damage is found while others can still repair it.
+//! Periodically rereads all files of a running replica, so that damage is found while other members can still repair it.
 
 use std::io::{self, Read as _};
 use std::path::PathBuf;
@@ -22,12 +22,12 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The first reading is due after `interval`.
+    /// The first scrub is due after `interval`.
     pub fn new(interval: Duration, now: Instant) -> Schedule {
         Schedule { interval, next: now + interval }
     }
 
-    /// Whether a reading is due. If so, the next interval begins.
+    /// Whether a scrub is due. If so, the next interval begins.
     pub fn is_due(&mut self, now: Instant) -> bool {
         let is_due = self.next <= now;
         if is_due {
@@ -53,7 +53,7 @@ impl ReadAt for Slow<'_> {
         let count = self.file.read_at(offset, into)?;
         let mut left = Duration::from_secs(1).mul_f64(count as f64 / RATE as f64);
         while !left.is_zero() && (self.is_running)() {
-            // A record can be long, and an end does not wait for it.
+            // The pause for a long record is split, so that a shutdown does not wait for all of it.
             let pause = left.min(Duration::from_millis(100));
             self.timer.sleep(pause);
             left -= pause;
@@ -86,7 +86,7 @@ impl Files {
     }
 
     fn check_log(&self, is_running: &dyn Fn() -> bool, name: Decree, length: u64) -> Result<(), String> {
-        // A file that is gone was deleted meanwhile.
+        // A file that cannot be opened is assumed to have been deleted meanwhile.
         let Ok(file) = self.open_from_device(FileName::Log(name)) else { return Ok(()) };
         let slow = Slow { file, timer: &*self.timer, is_running };
         let mut scanner = LogScanner::within(&slow, 0, length);
@@ -116,11 +116,11 @@ impl Files {
         Ok(file)
     }
 
-    /// Reads all files, and returns whether one is damaged. Then tell the engine: it starts another log and takes a checkpoint, so
-    /// that a restart needs none of them.
+    /// Reads all files, and returns whether any is damaged. The caller must then tell the engine, which starts a new log and takes a
+    /// checkpoint, so that a restart needs no damaged file.
     #[must_use]
     pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
-        // Reading very large files takes longer than a day.
+        // The last scrub may still be running: very large files take longer than a day.
         let Some(_reading) = self.scrubbing.try_lock() else { return false };
         let damaged = self.find_damage(is_running);
         self.checkpoints.lock().damaged_files = damaged.len() as u64;

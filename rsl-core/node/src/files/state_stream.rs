@@ -1,5 +1,5 @@
-//! A state on its way to another member or to a backup. Its size is not known before, so it travels in pieces: a length of four
-//! bytes, the bytes, and the checksum of the state so far. An empty piece is the end. Keep-alives may stand between the pieces.
+//! The stream that carries a state to another member or to a backup. Its size is unknown in advance, so it travels in pieces: a length of
+//! four bytes, the bytes, and the checksum of the state so far. An empty piece ends it. Keep-alives may separate the pieces.
 
 use std::io::{self, BufWriter, Read, Write};
 
@@ -55,7 +55,7 @@ impl Write for Pieces<'_> {
 /// Copies the state that a replica sends after its answer.
 ///
 /// # Errors
-/// When it is damaged, ends early, or cannot be written.
+/// When the state is damaged, ends early, or cannot be written.
 pub fn receive_state(from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()> {
     Watch::default().receive_state(from, into)
 }
@@ -64,7 +64,7 @@ impl Watch {
     /// Reads the answer that comes before a state.
     ///
     /// # Errors
-    /// When it is malformed, or the stream fails.
+    /// When the answer is malformed, or the stream fails.
     pub fn receive_answer(&self, from: &mut dyn Read) -> io::Result<Answer> {
         Answer::read(&mut self.skip_keep_alives(from)?.as_slice().chain(from))
     }

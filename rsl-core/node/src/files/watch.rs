@@ -1,11 +1,11 @@
-//! What has arrived in one attempt to copy a state. The thread that receives it writes this, and the one that decides reads it.
+//! The progress of one attempt to copy a state. The receiving thread updates it, and the thread that runs `Attempts` reads it.
 
 use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use rsl_core_protocol::wire::admin::KEEP_ALIVE;
 
-/// A state moves when it has grown by so many bytes. Fewer are a trickle.
+/// A copy has made progress when it has grown by this many bytes.
 const STEP: u64 = 16 << 10;
 
 /// One attempt of [`Attempts`](crate::Attempts).
@@ -24,7 +24,7 @@ impl Watch {
         Watch { is_spare, ..Watch::default() }
     }
 
-    /// Whether another source is at work already, so that this one need not stop the set for a copy.
+    /// Whether another source is already preparing a copy, so that this source need not pause the set for one.
     pub const fn is_spare(&self) -> bool {
         self.is_spare
     }
@@ -34,28 +34,28 @@ impl Watch {
         Watched(stream, self)
     }
 
-    /// So many bytes of any kind have arrived.
+    /// Counts received bytes, including keep-alives.
     pub fn count(&self, bytes: usize) {
         self.arrived.fetch_add(bytes as u64, SeqCst);
     }
 
-    /// The last bytes were a keep-alive.
+    /// Records that the last bytes were a keep-alive.
     pub fn note_keep_alive(&self) {
         self.is_busy.store(false, SeqCst);
         self.keep_alives.fetch_add(1, SeqCst);
     }
 
-    /// The attempt is over, or is given up.
+    /// Marks the attempt as finished or cancelled.
     pub fn end(&self) {
         self.has_ended.store(true, SeqCst);
     }
 
-    /// Whether it is over, or is given up.
+    /// Whether the attempt is finished or cancelled.
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(SeqCst)
     }
 
-    /// How far the state has come, in steps of some KiB.
+    /// The progress of the copy without keep-alives, in steps of 16 KiB.
     pub fn steps(&self) -> u64 {
         let keep_alives = self.keep_alives.load(SeqCst) * KEEP_ALIVE.len() as u64;
         self.arrived().saturating_sub(keep_alives) / STEP
@@ -74,7 +74,7 @@ impl Watch {
         self.keep_alives.load(SeqCst) > 0
     }
 
-    /// Whether the receiver works on what has arrived, and waits for nothing.
+    /// Whether the receiver is processing received bytes, instead of waiting for more.
     pub fn is_busy(&self) -> bool {
         self.is_busy.load(SeqCst)
     }

@@ -23,7 +23,7 @@ pub(crate) struct Context<C> {
     pub(super) members: Arc<MemberSet>,
     /// The events for the engine's next turn.
     pub(super) events: Vec<Event>,
-    /// That turn follows at once, and gets the state of the connections.
+    /// The next turn is due at once, and passes the state of the connections to the engine.
     pub(super) wants_links: bool,
     /// Until this time the replica leaves elections to the other members [HARD-321].
     pub(super) abstains_until: Instant,

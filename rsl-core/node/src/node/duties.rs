@@ -1,4 +1,4 @@
-//! Where a node does more than the legacy library. The defaults do what that library does, so its model runs in the same node.
+//! The hooks for what a node does beyond the legacy library. The defaults behave like that library, so its model runs in the same node.
 
 use std::fmt::Debug;
 use std::net::SocketAddrV4;
@@ -9,11 +9,11 @@ use crate::engine::{Consensus, Effect, Event, PeerLink, Role, StopReason};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::{Findings, Wanted};
 
-/// The time and the surroundings of one turn.
+/// The time and the environment of one turn.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn<'a> {
     pub(crate) now: Instant,
-    /// It also does the periodic work, which is due about once a second.
+    /// The turn also does the periodic work, which is due about once a second.
     pub(crate) is_periodic: bool,
     pub(crate) environment: &'a dyn Environment,
 }
@@ -21,13 +21,13 @@ pub(crate) struct Turn<'a> {
 /// What is wrong with this replica.
 #[derive(Debug, Default)]
 pub(crate) struct Trouble {
-    /// How it differs from other members, unless a majority agrees with it.
+    /// How this replica differs from other members, unless a majority agrees with it.
     pub(crate) difference: Option<String>,
     pub(crate) has_other_history: bool,
     pub(crate) has_lost_files: bool,
-    /// A reason not to be ready that the replica reports by itself, at once.
+    /// A reason for not being ready that already has its own message in the diagnostic log.
     pub(crate) reported: Option<String>,
-    /// A reason that comes before those of the engine, and one that comes after them.
+    /// Reasons for not being ready. The first takes precedence over the engine's reasons, and the second applies only without them.
     pub(crate) awaited_identity: Option<String>,
     pub(crate) awaited_confirmation: Option<String>,
 }
@@ -42,14 +42,14 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
             _ => {}
         }
     }
-    /// The log holds this chosen decree durably.
+    /// Records that the log holds this committed decree durably.
     fn note_held(&mut self, _: Decree) {}
     /// The latest time for the next turn. `is_idle`: the engine has no timer.
     fn deadline(&self, _: &Context<C>, _is_idle: bool) -> Option<Instant> { None }
 
     /// The first steps of a turn. They add events for the engine.
     fn begin_turn(&mut self, _: &mut Context<C>, _: Turn<'_>, _: &mut Vec<Action>) {}
-    /// Sees the events just before all steps of the engine run.
+    /// Inspects the events just before a full run of the engine.
     fn before_engine(&mut self, _: &Context<C>) {}
     /// Whether messages are accepted without a question to the application.
     fn accepts_messages(&self) -> bool { false }
@@ -59,9 +59,9 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
     fn after_engine(&mut self, _: &Context<C>, _is_periodic: bool, _: &mut Vec<Action>) {}
     /// The last steps before the effects. `is_logged`: every record is durable. Returns the reason if the replica has to restart.
     fn end_turn(&mut self, _: &mut Context<C>, _: Turn<'_>, _is_logged: bool, _: &mut Vec<Action>) -> Option<StopReason> { None }
-    /// Sees an effect before it becomes an action, and may change or drop it.
+    /// Inspects an effect before it becomes an action, and may change or drop it.
     fn review(&mut self, _: &mut Context<C>, _: Instant, effect: Effect, _: &mut Vec<Action>) -> Option<Effect> { Some(effect) }
-    /// Runs when the messages of a turn have left, before the application gets its decrees.
+    /// Runs after the messages of a turn are flushed, and before the application gets its decrees.
     fn before_execution(&mut self, _: &Context<C>, _: &mut Vec<Action>) {}
     /// Whether the identity file has to be written before the next message or record.
     fn take_identity_mark(&mut self) -> bool { false }
@@ -69,7 +69,7 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
     fn answers_while_paused(&self) -> bool { true }
 
     fn trouble(&self, _: &Context<C>) -> Trouble { Trouble::default() }
-    /// What a member has announced when it was last heard.
+    /// The features that a member announced last.
     fn features_of(&self, _: MemberId) -> Option<u64> { None }
     /// Whether a checkpoint may be copied from this peer.
     fn is_source(&self, _: MemberId) -> bool { true }
@@ -86,7 +86,7 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
 /// The refusal of an order that needs a `Replicated`.
 pub(crate) const NO_SERVICE: &str = "its service does not run on `Replicated`";
 
-/// Those of a core that models the legacy library.
+/// The duties of a core that models the legacy library: only the defaults.
 #[derive(Debug)]
 pub(crate) struct LegacyDuties;
 

@@ -1,6 +1,6 @@
 //! Turns the effects of the engine into actions, in the order that the contract of [`Effect`] requires:
 //!
-//! 1. The messages that need no durability leave. So a vote travels before the local log write starts [DEC-11].
+//! 1. Messages that need no durable record are sent. So a vote travels before the local log write starts [DEC-11].
 //! 2. The application gets its decrees, and then the questions that must follow them.
 //! 3. All records of the turn are written and synced once.
 //!
@@ -18,7 +18,7 @@ use crate::types::{Configuration, Decree, Instant, MemberId};
 #[derive(Default)]
 struct Rest {
     applies: Vec<Apply>,
-    /// The application is notified of a bootstrap or a demotion before it is asked for addresses, or whether it may become primary.
+    /// Questions for addresses and `CanBecomePrimary`, which must follow the notification of a bootstrap or a demotion.
     later: Vec<Action>,
     batch: Batch,
     /// The lowest decree of a vote in the batch.
@@ -77,7 +77,7 @@ impl<C: Consensus> ReplicaNode<C> {
                         // A linked vote may replace earlier ones.
                         let (decree, owner) = (vote.decree(), vote.ballot().member);
                         rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
-                        // Its own vote of the turn in which it stepped down does not make it the primary again.
+                        // A replica that has stepped down in this turn is not the primary, even if it still logs a vote of its own.
                         let leads =
                             owner != self.cx.settings.engine.member || self.cx.core.role() == Role::Primary;
                         self.hint_primary(if leads { owner } else { MemberId::EMPTY }, actions);
@@ -145,7 +145,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Ends the forwarded requests that have no answer.
+    /// Aborts the forwarded requests that the engine has returned without an answer.
     pub(super) fn give_back(&mut self, actions: &mut Vec<Action>) {
         if !self.output.returned.is_empty() {
             let writes = mem::take(&mut self.output.returned);

@@ -12,21 +12,21 @@ use crate::format::FileName;
 use crate::storage::Whereabouts;
 use crate::types::{Decree, Instant, RareBranch};
 
-/// The time between two looks at the files: as a rule, while an operator may vouch, and while the application makes progress.
+/// The time between two checks of the files: normally, while an operator may vouch, and while the application makes progress.
 const INTERVAL: Duration = Duration::from_millis(1500);
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct FileWatch {
-    /// When the last look has begun, and the last one with news of the application.
+    /// When the last check began, and when the last check began that recorded new progress of the application.
     looked_at: Instant,
     noted_at: Option<Instant>,
     is_looking: bool,
     /// The files that a restart would miss.
     lost: Vec<FileName>,
     is_gone: bool,
-    /// A checkpoint is wanted in their place, and this was the newest one when that began.
+    /// Set while a new checkpoint has to replace the lost files. The inner value is the current checkpoint when the repair began.
     repairs_after: Option<Option<Decree>>,
     has_repaired: bool,
 }
@@ -61,7 +61,7 @@ impl FileWatch {
         Some(format!("{what} (see docs/RECOVERY.md#deleted-files-or-a-replaced-volume)"))
     }
 
-    /// Has the files looked at beside the loop, one look at a time.
+    /// Starts a background check of the files when one is due. Only one check runs at a time.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -83,7 +83,7 @@ impl FileWatch {
         }
     }
 
-    /// An operator has vouched for the directory. The word is removed again if that is sound.
+    /// Handles an operator's `rsl vouch`. The mark for it is removed as soon as the directory is sound.
     pub(super) fn take_vouch(cx: &mut Context<impl Consensus>) {
         if !std::mem::replace(&mut cx.marks.is_vouched, true) && cx.core.must_relearn() {
             tracing::warn!(
@@ -94,7 +94,7 @@ impl FileWatch {
         cx.wants_links = true;
     }
 
-    /// Takes the result of a look. Returns whether the small files have to be written again.
+    /// Handles the result of a check of the files. Returns whether the small files have to be written again.
     pub(super) fn take_sight(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -116,7 +116,7 @@ impl FileWatch {
                 return false;
             }
             Ok(Whereabouts::Moved) => cx.reports.tell_moved(now, &path),
-            // It does not end, because a restart would find an empty directory, and its memory may have the last copy of the state.
+            // The replica keeps running: a restart would find an empty directory, and the state in memory may be the last copy.
             Ok(Whereabouts::Gone) if !std::mem::replace(&mut self.is_gone, true) => {
                 cx.events.push(Event::Differs)
             }
@@ -135,8 +135,8 @@ impl FileWatch {
         renews
     }
 
-    /// A lost checkpoint or an older log is replaced once in a run, because the service itself may be moving them away. The log that
-    /// takes the votes is always replaced. Returns whether a repair begins.
+    /// Replaces a lost checkpoint or older log only once in a run, because the service itself may be moving those files away. The newest
+    /// log is always replaced. Returns whether a repair begins.
     fn repair_files(&mut self, cx: &mut Context<impl Consensus>, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
         // The newest log may begin below its name [V7-21]. A start needs a checkpoint that reaches the name.

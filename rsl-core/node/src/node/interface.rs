@@ -25,7 +25,7 @@ pub enum NodeEvent {
     Written(Result<Written, LogWriteError>),
     /// The result of [`Action::StoreIdentity`].
     IdentityStored(io::Result<()>),
-    /// The result of [`Action::Look`]. `None` if the driver could not do it.
+    /// The result of [`Action::Look`]. `None` if the driver could not run the check.
     Looked(Option<Box<Sight>>),
     /// The connection to this member has ended. The packets that waited for it are dropped.
     Reset(MemberId),
@@ -35,7 +35,7 @@ pub enum NodeEvent {
 
 /// What a node reads during a turn: the sockets, and the clocks.
 pub trait Environment {
-    /// Adds what has arrived from the other members.
+    /// Adds the messages that have arrived from the other members.
     fn receive(&mut self, events: &mut Vec<NodeEvent>);
 
     /// The monotonic clock.
@@ -51,14 +51,14 @@ pub trait Environment {
     fn has_legacy_peers(&self) -> bool;
 }
 
-/// One thing that the driver has to do. It performs the actions in order, before it calls the node again. The process may die
-/// between any two.
+/// One thing that the driver has to do. The driver performs the actions in order, before it calls the node again. The process may die
+/// between any two actions.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each message")]
 pub enum Action {
-    /// Call [`look`](crate::files::look) beside the loop, and answer with [`NodeEvent::Looked`].
+    /// Call [`look`](crate::files::look) in the background, and answer with [`NodeEvent::Looked`].
     Look,
-    /// Call [`Files::write_identity`](crate::files::Files::write_identity) beside the loop, and answer with [`NodeEvent::IdentityStored`].
+    /// Call [`Files::write_identity`](crate::files::Files::write_identity) off the loop, and answer with [`NodeEvent::IdentityStored`].
     StoreIdentity,
     /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
     Announce(Box<(Announcement, Message)>),
@@ -70,17 +70,17 @@ pub enum Action {
     Disconnect(ConnectionId),
     /// Close the connection to this member, and answer with [`NodeEvent::Reset`].
     Redial(MemberId),
-    /// Let the queued messages leave. So a vote travels while it is logged here [DEC-11].
+    /// Send the queued messages. So a vote travels while this replica logs it [DEC-11].
     Flush,
     /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution.
     Apply(Vec<Apply>),
-    /// Forwarded requests end without an execution here, see [`ExecutionOrder::give_back`](crate::ExecutionOrder::give_back).
+    /// Abort these forwarded requests with [`ExecutionOrder::give_back`](crate::ExecutionOrder::give_back).
     GiveBack(Vec<(Write, Fate)>),
     /// Ask the application after the notifications so far, and answer with [`Event::Answered`].
     Ask(QuestionId, Question),
     /// The application may be asked for the addresses of the new peers, after the notifications so far.
     Resolve,
-    /// The consistent reads up to this one need the state after this decree.
+    /// The consistent reads up to this token may run once this decree is executed.
     ReadIndex(ReadToken, Decree),
     /// A call of Bootstrap has ended.
     BootstrapEnded(BootstrapToken, BootstrapResult),
@@ -88,15 +88,15 @@ pub enum Action {
     Fetch(FetchId, SocketAddrV4, Box<Message>, FetchKind),
     /// Stop a transfer.
     CancelFetch(FetchId),
-    /// Call [`Files::clean_up`](crate::files::Files::clean_up) beside the loop.
+    /// Call [`Files::clean_up`](crate::files::Files::clean_up) in the background.
     CleanUp,
-    /// Call [`Files::scrub`](crate::files::Files::scrub) beside the loop.
+    /// Call [`Files::scrub`](crate::files::Files::scrub) in the background.
     Scrub,
     /// Make the batch durable after all earlier ones, through [`Appended`](crate::Appended), and answer with [`NodeEvent::Written`].
     Write {
         /// The records of the turn.
         batch: Batch,
-        /// The next vote will not wait for this one, so the loop should not wait for the disk.
+        /// The next vote may begin before this one ends, so the loop should not block on the disk.
         is_urgent: bool,
     },
     /// Something that readers, statistics and checks may want to know.
@@ -106,7 +106,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether others could learn by it what a mark is about to say, or it has to stay in order with such an action.
+    /// Whether the action waits for unwritten marks: it could reveal their contents to others, or must stay in order with one that could.
     pub(super) const fn follows_marks(&self) -> bool {
         !matches!(
             self,
@@ -128,12 +128,12 @@ pub enum Observation {
     Role(Role),
     /// The member that is probably primary, or the empty id [PROTO-126].
     Primary(MemberId),
-    /// The first request of a vote has waited for this long.
+    /// The first request of a vote was queued for this long.
     Queued(Duration),
     /// A vote of this replica was chosen after this time.
     Voted(Duration),
-    /// The engine has reported this. It is logged already.
+    /// A report of the engine. It is already in the diagnostic log.
     Report(Report),
-    /// A message of this member was refused, because it belongs to another set.
+    /// A message with this member id was refused, because its sender has another set, address or list of members.
     Stranger(MemberId),
 }

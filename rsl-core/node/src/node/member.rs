@@ -1,4 +1,4 @@
-//! The parts that make a replica a member that the others can check, and the order in which they run.
+//! The parts that a member of this library has beyond a legacy one, and the order in which they run in a turn.
 
 use std::mem;
 use std::net::SocketAddrV4;
@@ -25,7 +25,7 @@ use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
 
-/// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
+/// The minimum interval between status queries for consistent reads while legacy members, which log each query, are connected.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a replica that has lost its identity listens for its set before it may lead.
 const LISTENING_TIME: Duration = Duration::from_secs(1);
@@ -45,12 +45,12 @@ pub(crate) struct Member {
     scrub: Option<Schedule>,
     /// The reason for which the replica restarts at the end of this turn.
     restart: Option<StopReason>,
-    /// What the engine was told last.
+    /// The values of these conditions that the engine got last.
     has_legacy_peers: bool,
     awaits_identity: bool,
 }
 
-/// What is known of the other members. A macro borrows only these fields, so that another part can change meanwhile.
+/// Makes the `Peers` view of a member. A macro borrows only these fields, so that another part can be borrowed mutably meanwhile.
 macro_rules! peers {
     ($member:expr) => {
         Peers { identity: &$member.identity, links: &$member.links, summaries: &$member.summaries }
@@ -139,7 +139,7 @@ impl Member {
         }
     }
 
-    /// The engine works in this configuration from here on.
+    /// Tells all parts that the engine has entered this configuration.
     fn enter(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -156,7 +156,7 @@ impl Member {
         self.links.agree_on_limit(cx, now);
     }
 
-    /// Adds to a request for votes or a checkpoint what lets the source check it, or continue an earlier copy.
+    /// Completes a request for votes or a checkpoint, so that the source can check set and history, and resume an earlier copy.
     fn prepare_fetch(
         &mut self,
         cx: &Context<impl Consensus>,
@@ -173,7 +173,7 @@ impl Member {
             }
             Message::FetchCheckpoint(header) => {
                 if let FetchKind::Checkpoint { decree, size, .. } = kind {
-                    // A primary copies only to have a checkpoint.
+                    // A primary only needs any checkpoint, whereas another role replaces its state with the copy.
                     let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
                     (*from, *size) = cx.files.resume(header, *from, *size, after);
                     *decree = header.decree;
@@ -185,9 +185,9 @@ impl Member {
         }
     }
 
-    /// The answer to the question whether this replica may lead, if that is not for the application to say.
+    /// Answers whether this replica may become primary. `None` if the application has to decide.
     fn own_answer(&self, cx: &Context<impl Consensus>, now: Instant) -> Option<Answer> {
-        // A replica without its identity would give the set a new one, and it has lost the record of its list too [V7-45].
+        // A replica that has lost its identity would give the set a new one, and has also lost its recorded list of members [V7-45].
         let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
         if is_adrift || now < cx.abstains_until {
             return Some(Answer::MayLead(None));
@@ -207,7 +207,7 @@ impl<C: Consensus> Duties<C> for Member {
                 if let Event::Traffic(member) = event {
                     self.links.note_traffic(now, member);
                 } else if super::turn::checkpoint_in(&event).is_some_and(|decree| decree > cx.core.passed()) {
-                    // A copy may skip a change of the members.
+                    // The copied checkpoint may contain a change of the members that this replica never executes.
                     self.summaries.differences.enter(&cx.members);
                 }
                 cx.events.push(event);
@@ -234,7 +234,7 @@ impl<C: Consensus> Duties<C> for Member {
     }
 
     fn deadline(&self, cx: &Context<C>, is_idle: bool) -> Option<Instant> {
-        // A member without a timer would never notice that its application hangs, or that its files are gone.
+        // An idle engine has no timer. Without this deadline, the member would never notice a hung application or deleted files.
         let periodic = is_idle.then(|| cx.absences.check_at());
         [periodic, self.links.deadline(), self.identity.deadline(&cx.core), self.wishes.deadline()]
             .into_iter()
@@ -259,7 +259,7 @@ impl<C: Consensus> Duties<C> for Member {
         }
     }
 
-    /// An application that waits for a skip has no state to decide with, and its thread is busy with the search for one.
+    /// An application that waits for a skip cannot be asked: it has no state, and its thread is busy looking for a copy.
     fn accepts_messages(&self) -> bool {
         self.service.counts_without_state()
     }
@@ -267,9 +267,9 @@ impl<C: Consensus> Duties<C> for Member {
     fn shown_role(&self, cx: &Context<C>) -> Role {
         let progress = &cx.state.progress;
         match cx.core.role() {
-            // The application knows nothing of a term in which only a skip is committed [V7-52].
+            // The application is not notified of a term whose only purpose is to commit a skip [V7-52].
             Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
-            // The primary outbids a promise, which the application does not notice [V7-42].
+            // A primary that prepares again to outbid a promise stays primary for the application [V7-42].
             Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,
             role => role,
         }
@@ -379,7 +379,7 @@ impl<C: Consensus> Duties<C> for Member {
     }
 
     fn state_sources(&mut self, cx: &Context<C>, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        // An earlier release gives its state to anybody, and the address of a silent member may belong to another set by now.
+        // An earlier release gives its state to anybody, and another set may have taken over the address of a silent member.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         if let Some(Repair::TakeState(source)) = cx.state.service.repairs.lock().pending
             && cx.members.contains(source)

@@ -1,13 +1,13 @@
-//! The half of a node that the loop runs: the engine, and all that decides around it.
+//! The half of a node that the loop runs: the engine, and the decisions around it.
 //!
 //! | file or folder | duty |
 //! |---|---|
 //! | `turn.rs` | takes events, runs the engine, and says when the next turn is due |
 //! | `effects.rs` | turns the effects of the engine into actions, in a safe order |
 //! | `queries.rs` | answers the questions of other threads |
-//! | `log/` | what is on its way to the disk, what waits for it, and when requests leave for the engine |
+//! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
-//! | `duties.rs`, `member.rs` | calls the following parts, which a legacy replica lacks |
+//! | `duties.rs`, `member.rs` | calls the parts below, which a legacy replica lacks |
 //! | `checks/` | the identity of this directory, and the check of every sender's set, address, history and directory |
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
@@ -55,7 +55,7 @@ use crate::types::{Decree, Instant, MemberId};
 /// The settings of a node. The fields have the names of the service's settings.
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
-    /// Those of the engine.
+    /// The settings of the engine.
     pub engine: Parameters,
     /// The set switches to version 7 when all members know it.
     pub pipelining: bool,
@@ -63,7 +63,7 @@ pub struct NodeSettings {
     pub found_with_pipelining: bool,
     /// The application is not asked whether it accepts a message.
     pub accept_all_messages: bool,
-    /// How often the files are checked for damage, if they are.
+    /// How often the files are checked for damage. `None`: never.
     pub scrub_interval: Option<Duration>,
     /// Why the last run has ended, if the replica restarts in place.
     pub last_stop: Option<StopReason>,
@@ -98,18 +98,18 @@ pub struct ReplicaNode<C> {
     duties: Box<dyn Duties<C>>,
     appends: Appends,
     batch_delay: BatchDelay,
-    /// The first served decree, as the engine was told last.
+    /// The first decree that the logs serve, as last reported to the engine.
     serves_from: Option<Decree>,
-    /// Since when events wait that are only bookkeeping.
+    /// Since when bookkeeping events have waited for a turn.
     waiting_since: Option<Instant>,
     /// The deadline of the engine. It changes only in the engine's turns.
     core_due_at: Option<Instant>,
-    /// Empty between turns. They keep their memory.
+    /// Buffers that are empty between turns, and are kept to reuse their memory.
     arrived: Vec<NodeEvent>,
     output: Output,
-    /// The primary, as the driver was told last. `None` before the first time.
+    /// The primary, as last reported to the driver. `None` before the first report.
     primary: Option<MemberId>,
-    /// The first member set is on its way to the disk. Until it is there, votes would be refused, and the replica would have to copy a
+    /// The first member set is being written. Until it is durable, the engine would refuse votes, and the replica would then have to copy a
     /// checkpoint. So messages wait in their sockets.
     is_persisting: bool,
 }

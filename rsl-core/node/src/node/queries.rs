@@ -30,17 +30,17 @@ impl<C: Consensus> ReplicaNode<C> {
         !self.is_persisting
     }
 
-    /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
+    /// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
     pub fn unready(&self, now: Instant) -> Option<String> {
         readiness::unready(&self.cx, self.duties.trouble(&self.cx), now)
     }
 
-    /// In what this replica knows to differ from other members, unless a majority agrees with it [V7-47].
+    /// The known difference between this replica and other members, unless a majority agrees with this replica [V7-47].
     pub fn difference(&self) -> Option<String> {
         self.duties.trouble(&self.cx).difference
     }
 
-    /// Whether it has executed other requests than another member, and no majority agrees with it.
+    /// Whether this replica has executed other requests than another member, and no majority agrees with this replica.
     pub fn has_other_history(&self) -> bool {
         self.duties.trouble(&self.cx).has_other_history
     }
@@ -73,20 +73,20 @@ impl<C: Consensus> ReplicaNode<C> {
         self.duties.service_status(&self.cx, now)
     }
 
-    /// Carries out an operator's order, or begins to.
+    /// Carries out or begins an operator's order.
     ///
     /// # Errors
-    /// The reason why nothing is done.
+    /// When the order is refused, with the reason.
     pub fn obey(&mut self, now: Instant, order: Order) -> Result<(), String> {
         self.duties.take_order(&mut self.cx, now, order)
     }
 
-    /// Takes an operator's wish.
+    /// Accepts an operator's request for other members.
     pub fn wish(&mut self, now: Instant, wish: Wish) {
         self.duties.take_wish(now, wish);
     }
 
-    /// Whether the caller of a wish waits here.
+    /// Whether any caller waits at this member for a wish.
     pub fn has_open_wishes(&self) -> bool {
         self.duties.has_open_wishes()
     }
@@ -103,7 +103,7 @@ impl<C: Consensus> ReplicaNode<C> {
         peers.iter().copied().chain(further.into_iter().filter(|port| !peers.contains(port))).collect()
     }
 
-    /// Those of the peers of this set with a known address. The primary comes last, because it has the most to do.
+    /// The learn ports of the peers of this set with a known address. The primary comes last, because it is the busiest.
     fn learn_ports(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
         links.retain(|link| !link.ip.is_unspecified() && self.duties.is_source(link.member));
         let primary = self.cx.core.promised().member;
@@ -125,7 +125,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Takes the answers of the members of the next change. Returns those that would not participate.
+    /// Passes the answers of the proposed members to the engine. Returns the members that would not participate.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let own = *self.cx.state.set_identity.lock();
         let features = |node: &Node| Some((node.id, self.duties.features_of(node.id)?));
@@ -148,7 +148,7 @@ impl<C: Consensus> ReplicaNode<C> {
         absent
     }
 
-    /// What the new directories among those members have to be told before the change. `None`: ask again after the next turn.
+    /// The introductions that new directories among the proposed members need before the change. `None`: ask again after the next turn.
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         self.cx.core.introductions().filter(|_| !has_answers)

@@ -15,15 +15,15 @@ use crate::wire::Refusal;
 pub(super) struct Reports {
     /// The rate limit, by text and peer.
     said: LogLimit<(&'static str, MemberId)>,
-    /// The same for differences: by subject, kind, peer, and whether the position is known.
+    /// The rate limit for differences: by subject, kind, peer, and whether the position is known.
     differences: LogLimit<(Subject, &'static str, MemberId, bool)>,
-    /// The same for what a repair waits for: the operator follows each change.
+    /// The rate limit for what a repair waits for: by text, so that the operator sees each change.
     repairs: LogLimit<String>,
     /// Since when a legacy member is connected that cannot read the votes of the set.
     excluded_since: Option<Instant>,
 }
 
-/// A member of this release says in its first messages what it is.
+/// A member of this release identifies itself within this time. Until then it looks like a legacy member.
 const FIRST_MESSAGES: Duration = Duration::from_secs(10);
 
 impl Reports {

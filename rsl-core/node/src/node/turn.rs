@@ -13,7 +13,7 @@ use crate::engine::{
 use crate::shared::Taken;
 use crate::types::{Decree, Instant, MemberId};
 
-/// The longest time for which an event waits that is only [bookkeeping](Concern::Bookkeeping).
+/// The longest time that a [bookkeeping](Concern::Bookkeeping) event waits for a turn.
 const BOOKKEEPING_DELAY: Duration = Duration::from_millis(5);
 
 /// The decree of the new checkpoint that this event reports.
@@ -116,10 +116,10 @@ impl<C: Consensus> ReplicaNode<C> {
         self.run_turn(environment, actions, false)
     }
 
-    /// For the simulator: like [`turn`](Self::turn), but also runs the steps that the events do not concern.
+    /// For the simulator: like [`turn`](Self::turn), but also runs the engine's steps that a short turn skips.
     ///
     /// # Panics
-    /// If one of those has an effect.
+    /// If a skipped step has an effect.
     pub fn checked_turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
         self.run_turn(environment, actions, true)
     }
@@ -135,7 +135,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         let mut arrived = mem::take(&mut self.arrived);
         environment.receive(&mut arrived);
-        // The process may freeze at any moment, and a lease must not count from before its heartbeat has arrived.
+        // Read after receiving: the process may freeze at any moment, and a lease must not begin before its heartbeat has arrived.
         let now = environment.now();
         arrived.drain(..).for_each(|event| self.take(now, event, actions));
         self.arrived = arrived;
@@ -167,7 +167,7 @@ impl<C: Consensus> ReplicaNode<C> {
         now
     }
 
-    /// The steps that the waiting events need.
+    /// Which steps of the engine the waiting events need.
     fn concern(&self, turn: Turn<'_>) -> Concern {
         let is_late = |at: Option<Instant>| at.is_some_and(|at| at <= turn.now);
         let mut concerns = self.cx.events.iter().map(|event| self.cx.core.concern(event));
@@ -190,7 +190,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Runs a short turn between two full ones. The first does what the time alone has made due, so the second must find nothing.
+    /// Runs a short turn between two full turns. The first full turn handles the timers, so the second must have no effect.
     fn check_short_turn(&mut self, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let events = mem::take(&mut self.cx.events);
         self.run_core(turn, actions);
@@ -230,7 +230,7 @@ impl<C: Consensus> ReplicaNode<C> {
         self.publish(now, actions);
     }
 
-    /// Tells the engine where the served logs begin. Old ones are deleted beside the loop [XFER-54].
+    /// Tells the engine where the served logs begin, because old logs are deleted in the background [XFER-54].
     fn note_served_logs(&mut self) {
         let first = self.cx.state.stored.is_on().then(|| self.cx.files.index().first_served()).flatten();
         if std::mem::replace(&mut self.serves_from, first) != first {
@@ -250,7 +250,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Answers for an application that accepts all messages. The acknowledgement is then ready when its record is durable.
+    /// Accepts messages without asking the application. An acknowledgement is then ready as soon as its record is durable.
     fn accept_messages(&mut self, now: Instant) {
         loop {
             let mut answers = Vec::new();
@@ -268,7 +268,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Lets other threads see the result of a turn. The end of a lease counts before any message of the turn leaves.
+    /// Publishes the result of a turn to other threads. The end of a lease is visible before any message of the turn is sent.
     fn publish(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let (progress, was_primary) = (&self.cx.state.progress, self.cx.state.progress.is_leading());
         let role = self.duties.shown_role(&self.cx);
@@ -286,7 +286,7 @@ impl<C: Consensus> ReplicaNode<C> {
             tracing::info!(?role, "role");
             let own = self.cx.settings.engine.member;
             if was_primary && self.cx.core.promised().member == own && self.primary == Some(own) {
-                // It has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
+                // The replica has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
                 self.hint_primary(MemberId::EMPTY, actions);
             }
             actions.push(Action::Observe(Observation::Role(role)));

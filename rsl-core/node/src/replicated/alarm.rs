@@ -1,4 +1,4 @@
-//! Brings the log to the time that the application has asked for: the leader submits a request with that time and nothing else.
+//! Advances the log to the time that the application has asked for: the leader submits a request that carries only a time.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::{Kind, Time};
 
-/// The longest sleep, because the clock may be set meanwhile.
+/// The longest pause between two polls, because the clock may be set meanwhile.
 const LONGEST: Duration = Duration::from_secs(1);
 /// The pause before the next request, unless the application names another time.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// When the application wants a batch, and the time of its last one.
+/// When the application wants a batch, and the time of its last batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Alarm {
     /// When the application wants a batch at the latest.
@@ -26,8 +26,8 @@ impl Alarm {
         std::mem::replace(self, newer).at != newer.at
     }
 
-    /// The request to submit, if any, and the pause before the next poll. A member that becomes the leader polls at once. If the
-    /// request is refused or lost, a later poll gives another one. `now` is [the time for a request](crate::ServiceState::time).
+    /// Returns the request to submit, if any, and the pause before the next poll. A new leader polls at once. If the request is refused or
+    /// lost, a later poll returns another. `now` is [the time for a request](crate::ServiceState::time).
     pub fn poll(&self, now: Option<Time>, is_leader: bool) -> (Option<Bytes>, Duration) {
         let Some(now) = now else { return (None, if is_leader { AGAIN } else { LONGEST }) };
         match self.at.filter(|_| is_leader) {

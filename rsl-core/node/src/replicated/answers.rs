@@ -9,11 +9,11 @@ use crate::shared::Applied;
 
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    /// Those of the present batch. A stream gets them afterwards.
+    /// The answers of the current batch. Streams of applied commands get them afterwards.
     batch: Encoded,
     /// The index of each applied command in the present batch, with the checksum of its answer.
     checksums: Vec<(u32, u64)>,
-    /// The application's encoder has panicked. One that never repeats an answer may never have had a working one.
+    /// The application's encoder has panicked. That is tolerated, because a service that never repeats an answer needs no encoder.
     is_broken: bool,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Answers {
 #[derive(Debug, Default)]
 pub(super) struct Encoded {
     bytes: Vec<u8>,
-    /// The index of each command whose answer has an encoded form, and where that ends.
+    /// For each command whose answer could be encoded: its index, and where the answer ends in `bytes`.
     ends: Vec<(u32, usize)>,
 }
 
@@ -44,7 +44,7 @@ impl Answers {
         }
         let Encoded { bytes, ends } = &mut self.batch;
         let begin = ends.last().map_or(0, |(_, end)| *end);
-        // An encoder that has failed may have left a part.
+        // An encoder that has failed may have left a partial answer.
         bytes.truncate(begin);
         let Ok(encoded) = catch_unwind(AssertUnwindSafe(|| answer.encode(bytes))) else {
             tracing::warn!(
@@ -59,7 +59,7 @@ impl Answers {
         Ok(&bytes[begin..])
     }
 
-    /// Ends a batch.
+    /// Ends a batch, and returns its encoded answers.
     pub(super) fn take(&mut self) -> Encoded {
         std::mem::take(&mut self.batch)
     }

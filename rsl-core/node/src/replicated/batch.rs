@@ -1,4 +1,4 @@
-//! The commands of one decree, on their way through the application.
+//! Passes the commands of one decree to the application.
 
 use parking_lot::RwLock;
 use rsl_core_protocol::types::Decree;
@@ -11,43 +11,43 @@ use super::notes::{Notebook, Notes};
 use super::request::{Key, Kind, Request, Time};
 use super::{Answer, Position, RequestId, Rules};
 
-/// What has become of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done<Answer> {
     /// The application has applied its command.
     Applied(Answer),
-    /// One with a number or a key is not applied.
+    /// The request has a number or a key and was not applied, usually because it is a repeat.
     Repeated(Result<Answer, NoAnswer>),
-    /// It wants a checkpoint after its decree.
+    /// The request asks for a checkpoint after its decree.
     Checkpoint,
-    /// It has no command: it has brought its time, or is one of the library's own.
+    /// The request has no command: it only carries a time, or is one of the library's own.
     Alarm,
-    /// An operator has had it skipped.
+    /// The command was skipped on an operator's order.
     Skipped,
 }
 
 /// Why a request with a number or a key is neither applied nor answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// A later request of its client was executed.
+    /// A later request of the same client was executed.
     Outdated,
-    /// It was executed or skipped before, and its answer cannot be repeated.
+    /// The request was executed or skipped before, and its answer is not available.
     Lost,
-    /// Its number or key belongs to another command.
+    /// The number or key was used for another command.
     OtherCommand,
-    /// Its key is new, and there is no room for it.
+    /// The key is new, and the table of keys is full.
     KeysFull,
-    /// It is older than the retention of its key, so it may have been executed and forgotten.
+    /// The request is older than the retention of its key, so it may be a duplicate.
     KeyExpired,
-    /// It may have been executed before its client was forgotten.
+    /// The client's record was evicted, so the request may be a duplicate.
     Forgotten {
         /// The highest number that the client may have used.
         up_to: u64,
     },
 }
 
-/// Commands that are applied together, at the same time and in the same batches at every member. There are none if the batch only
-/// brings its time.
+/// Commands that are applied together. Every member gets the same batches with the same times. A batch without commands only carries a
+/// time.
 pub struct Batch<'a, Answer> {
     pub(super) vote: &'a Vote,
     pub(super) time: Time,
@@ -56,9 +56,9 @@ pub struct Batch<'a, Answer> {
     pub(super) clients: &'a RwLock<Clients>,
     pub(super) fingerprint: fn(&[u8]) -> u64,
     pub(super) answers: &'a mut Answers,
-    /// Is told the index of each command before it is applied, and `None` after the last one.
+    /// Called with the index of each command before it is applied, and with `None` after the last command.
     pub(super) applying: &'a mut dyn FnMut(Option<u32>),
-    /// Of a state on disk, with its position after this batch.
+    /// The notebook of a state on disk, and the state's position after this batch.
     pub(super) notebook: Option<(&'a mut Notebook, StoredPosition)>,
     /// Takes the result of each request, in order.
     pub(super) done: &'a mut dyn FnMut(Done<Answer>),
@@ -81,7 +81,7 @@ impl<T> Batch<'_, T> {
         self.is_trusted
     }
 
-    /// The time that all members agree on. Only an operator can take it back.
+    /// The time that all members agree on. Only an operator can set it back.
     pub const fn time(&self) -> Time {
         self.time
     }
@@ -91,7 +91,7 @@ impl<T: Answer> Batch<'_, T> {
     /// Calls `apply` for each command. Returns what has to be stored in the same transaction.
     ///
     /// # Errors
-    /// The first one of `apply`.
+    /// The first error that `apply` returns.
     pub fn run<E>(mut self, mut apply: impl FnMut(&[u8], Position) -> Result<T, E>) -> Result<Notes, E> {
         let skipped = &self.rules.skipped;
         let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
@@ -110,7 +110,7 @@ impl<T: Answer> Batch<'_, T> {
                 _ if let Some(answer) = id.and_then(|id| self.repeat(id, &request)) => Done::Repeated(answer),
                 _ if skipped.contains(&at) => {
                     tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
-                    // Otherwise its client would repeat it.
+                    // The request is remembered, because otherwise a retry of its client would run the command.
                     id.into_iter().for_each(|id| self.remember(id, None));
                     Done::Skipped
                 }
@@ -200,7 +200,7 @@ pub(super) fn repeated<T: Answer>(
     }
 }
 
-/// Refuses a request whose client is forgotten, and may have used the numbers up to this one.
+/// Refuses a request of a forgotten client if its number is at most `up_to`, the highest that the client may have used.
 pub(super) fn forgotten(id: RequestId, up_to: Option<u64>) -> Option<NoAnswer> {
     up_to.filter(|up_to| id.number <= *up_to).map(|up_to| NoAnswer::Forgotten { up_to })
 }

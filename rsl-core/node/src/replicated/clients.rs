@@ -1,7 +1,7 @@
 //! The last requests of clients that number them, so that a repeated request is executed once.
 //!
-//! Every release must execute the same requests of a log, so [`Clients::find`], [`Forgotten`] and the two limits on
-//! clients never change. All else here only decides what is answered, or what a leader keeps out of the log.
+//! Every release must execute the same requests of a log, so [`Clients::find`], [`Forgotten`] and the two limits on clients must never
+//! change. Everything else here only decides what is answered, or what a leader keeps out of the log.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -11,24 +11,24 @@ use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use super::keys::Keys;
 use super::request::{Key, RequestId, Time};
 
-/// The clients that are remembered. The one that has been silent longest is forgotten first.
+/// The maximum number of remembered clients. The client that has been silent longest is forgotten first.
 pub(super) const MAX_CLIENTS: usize = 10_000;
-/// The bytes of all remembered answers. The oldest are dropped first.
+/// The maximum size of all remembered answers. The oldest answers are dropped first.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
-/// The forgotten clients whose last number is kept.
+/// The maximum number of forgotten clients whose last request number is kept.
 const MAX_FORGOTTEN: usize = 1_000_000;
-/// The length of an unknown answer in a checkpoint.
+/// The length field of an unknown answer in a checkpoint.
 const UNKNOWN: u64 = u64::MAX;
-/// In place of that length in the notes of a store: the record is that of a key.
+/// The length field that marks the record of an idempotency key in the notes of a store.
 const OF_KEY: u64 = u64::MAX - 1;
 
 /// The first bytes of a checkpoint while no client is forgotten. Every release reads it.
 const MAGIC: &[u8; 8] = b"RSLAPP01";
-/// The same, when the forgotten clients follow the remembered ones.
+/// Replaces `MAGIC` when the forgotten clients follow the remembered ones.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
-/// Comes before either, with the time and `earlier`, in a set that has one of them.
+/// Precedes both of those, with the time and `Clients::earlier`, if the set has either.
 const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
-/// Comes before all of these, with the idempotency keys, in a set that has had one.
+/// Precedes all other sections, with the idempotency keys, if the set has ever had a key.
 const MAGIC_KEYS: &[u8; 8] = b"RSLAPP05";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,9 +37,9 @@ struct Client {
     number: u64,
     /// `None` if the answer has no encoded form, or was dropped.
     answer: Option<Box<[u8]>>,
-    /// That of its command. An earlier release has saved none.
+    /// The fingerprint of that request's command. `None` if an earlier release has saved the record.
     fingerprint: Option<u64>,
-    /// When it made that request, in requests of all clients.
+    /// The value of `Clients::requests` at that request, which orders the clients by last use.
     used: u64,
 }
 
@@ -57,11 +57,11 @@ pub struct Clients {
     by_use: BTreeMap<u64, u64>,
     requests: u64,
     answer_bytes: usize,
-    /// The answers before this time are dropped or empty.
+    /// The answers of clients with a lower `used` are dropped or empty.
     answers_from: u64,
     forgotten: Forgotten,
-    /// Those that were forgotten before the first checked request. A member that has loaded the checkpoint of an earlier release
-    /// knows fewer of them, so they decide nothing in the log.
+    /// The clients that were forgotten before the first `Kind::Checked` request. A member that has loaded the checkpoint of an earlier
+    /// release knows fewer of them, so they must not decide whether a request in the log is executed.
     earlier: Option<Forgotten>,
     pub(super) keys: Keys,
 }
@@ -71,7 +71,7 @@ pub struct Clients {
 struct Forgotten {
     /// The last number of each client, if it is above `floor`.
     last: BTreeMap<u64, u64>,
-    /// The bound for all other clients. It holds for new ones too, because nothing tells them apart.
+    /// The bound for all other clients. It applies to new clients too, because they look like forgotten ones.
     floor: Option<u64>,
 }
 
@@ -85,7 +85,7 @@ impl Forgotten {
             self.last.insert(client, number);
         }
         if self.last.len() > MAX_FORGOTTEN {
-            // The half with the lower numbers makes room: that keeps the floor low, and this step rare.
+            // Dropping the half with the lower numbers keeps the floor low, and this step rare.
             let mut numbers: Vec<u64> = self.last.values().copied().collect();
             let floor = *numbers.select_nth_unstable(MAX_FORGOTTEN / 2).1;
             self.last.retain(|_, number| *number > floor);
@@ -129,14 +129,14 @@ fn read_count(from: &mut dyn Read, most: usize) -> io::Result<u64> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Known<'a> {
     New,
-    /// It was executed. The answer may be unknown.
+    /// The request was executed. Its answer may be unknown.
     Answered(Option<&'a [u8]>),
     /// A later request was executed.
     Outdated,
 }
 
 impl Clients {
-    /// Decides whether a request in the log is executed. That of a forgotten client is new.
+    /// Decides whether a request in the log is executed. A request of a forgotten client counts as new.
     pub(super) fn find(&self, client: u64, number: u64) -> Known<'_> {
         match self.clients.get(&client) {
             Some(known) if known.number == number => Known::Answered(known.answer.as_deref()),
@@ -151,12 +151,12 @@ impl Clients {
         known.and_then(|known| known.fingerprint).is_some_and(|known| known != fingerprint)
     }
 
-    /// Notes the command of the request that was answered last.
+    /// Sets the fingerprint of the client's last request.
     pub(super) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<u64>) {
         self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
     }
 
-    /// Reads one record. If it repeats the client's request, the earlier record has a fingerprint in place of an answer.
+    /// Reads one record. If the previous record has the same client and number, it held the fingerprint instead of an answer.
     pub(super) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let (client, number, length) =
             (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
@@ -195,15 +195,15 @@ impl Clients {
         self.forgotten.up_to(client).max(earlier).filter(|_| !self.clients.contains_key(&client))
     }
 
-    /// From here on all members forget the same. Returns false if that has begun before.
+    /// Starts the record of forgotten clients that is the same at all members. Returns false if it has started before.
     pub(super) fn begin_checking(&mut self) -> bool {
         let is_first = self.earlier.is_none();
         self.earlier.get_or_insert_with(|| std::mem::take(&mut self.forgotten));
         is_first
     }
 
-    /// Like [`forgotten_up_to`](Self::forgotten_up_to), since then. It decides whether a request is executed, a leader's too:
-    /// other members can make a client forgotten after the leader has looked.
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but only for clients forgotten since `begin_checking`. It decides whether a request
+    /// is executed, even the leader's own: requests of other members can evict a client after the leader's check.
     pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
     }
@@ -295,7 +295,7 @@ impl Clients {
     }
 }
 
-/// The fingerprint has a record of its own before that of the answer. For an earlier release, the second replaces the first.
+/// Writes the fingerprint as a separate record before the answer's. An earlier release lets the second record replace the first.
 pub(super) fn write_records(
     id: RequestId,
     fingerprint: Option<u64>,
@@ -310,7 +310,7 @@ pub(super) fn write_records(
     Ok(())
 }
 
-/// The record of a key that a batch of this time has applied, for the notes of a store.
+/// Writes the record of a key that was applied in a batch with this `time`, for the notes of a store.
 pub(super) fn write_key(
     (Key { hash: [first, second], retention, memory, .. }, fingerprint): (Key, u64),
     time: Time,
@@ -328,12 +328,12 @@ pub(super) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Res
     into.write_all(bytes.unwrap_or_default())
 }
 
-/// Reads an answer of this length, and keeps `most` of its bytes.
+/// Reads an answer of this length, and keeps at most `most` bytes of it.
 pub(super) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     if length == UNKNOWN {
         return Ok(None);
     }
-    // Reads what is there, so that a wrong length reserves no memory.
+    // The buffer grows as bytes arrive, so that a wrong length reserves no memory.
     let (mut bytes, mut answer) = (from.take(length), Vec::with_capacity(length.min(4096) as usize));
     (&mut bytes).take(most).read_to_end(&mut answer)?;
     if bytes.limit() > 0 {
@@ -433,7 +433,7 @@ mod tests {
         assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
     }
 
-    /// The oldest answers make room. Their requests remain known.
+    /// The oldest answers are dropped first. Their requests remain known.
     #[test]
     fn answers_have_a_limit_in_bytes() {
         let mut clients = Clients::default();

@@ -1,12 +1,12 @@
-//! Tells the repeat of a numbered request from another command under the same number [V7-61].
+//! Distinguishes the repeat of a numbered request from another command with the same number [V7-61].
 
 use rsl_core_protocol::wire::checksum;
 
 /// Deeper JSON counts as plain bytes.
 const MAX_DEPTH: usize = 128;
 
-/// A hash of a command. In JSON the order of an object's members does not count, because another process writes a map in another order.
-/// Checkpoints hold it, so it never changes.
+/// A hash of a command. In JSON the order of an object's members does not count, because another process may write a map in another order.
+/// Checkpoints store the hash, so this function must never change.
 pub(super) fn fingerprint(command: &[u8]) -> u64 {
     let as_json = matches!(command.first(), Some(b'{' | b'[')).then(|| of_json(command.trim_ascii_end()));
     as_json.flatten().unwrap_or_else(|| checksum(command))

@@ -1,7 +1,7 @@
 //! The idempotency keys of recent requests, so that a repeat within its retention is executed once [V7-62].
 //!
-//! Every release must execute the same requests of a log, so [`Keys::find`] never changes. It does not depend on the answers, whose
-//! bytes may differ between the builds of a service.
+//! Every release must execute the same requests of a log, so [`Keys::find`] must never change. Its decision does not depend on the answers,
+//! whose bytes may differ between the builds of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -12,24 +12,24 @@ use super::NoAnswer;
 use super::clients::{read_bytes, write_bytes};
 use super::request::{Key, Time};
 
-/// What each key counts against the memory that a request names. Half of it is for the answers.
+/// The bytes that each key counts against the memory limit in a request. Half of that limit is for the answers.
 pub const KEY_COST: u64 = 256;
 
 type Hash = [u64; 2];
-/// When a key ends, by the clock of the table.
+/// When a key expires, by the clock of the table.
 type Expiry = (u64, Hash);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
-    /// When each key ends, and the fingerprint of its command.
+    /// When each key expires, and the fingerprint of its command.
     known: BTreeMap<Hash, (u64, u64)>,
-    /// The same keys by their end. Each is in one of the two.
+    /// The same keys, ordered by expiry. Each key is in either `answered` or `unanswered`.
     answered: BTreeMap<Expiry, Box<[u8]>>,
     unanswered: BTreeSet<Expiry>,
     answer_bytes: u64,
-    /// The clock of the table is so far ahead of the set's time, which an operator can take back.
+    /// How many microseconds the table's clock is ahead of the set's time, which an operator can set back.
     ahead: u64,
-    /// The set has applied a request with a key. An earlier release cannot follow it from then on.
+    /// The set has applied a request with a key. An earlier release cannot follow the set from then on.
     is_on: bool,
 }
 
@@ -46,14 +46,14 @@ impl Keys {
         time.0.saturating_add(self.ahead)
     }
 
-    /// The time of the set goes back by so many microseconds. The keys keep what is left of their retention.
+    /// Adjusts the table when the set's time is set back `by` microseconds. The keys keep the rest of their retention.
     pub(super) const fn turn_back(&mut self, by: u64) {
         if self.is_on {
             self.ahead = self.ahead.saturating_add(by);
         }
     }
 
-    /// What a request gets that was `written` then, in a batch of this `time`. `None`: it is applied.
+    /// The outcome of a request that was submitted at `written`, in a batch with this `time`. `None`: the request is applied.
     pub(super) fn find(
         &self,
         (key, fingerprint): (Key, u64),
@@ -66,7 +66,7 @@ impl Keys {
             Some((until, _)) => {
                 Some(self.answered.get(&(*until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
             }
-            // An earlier copy of it may have been applied and forgotten.
+            // An earlier copy of the request may have been applied, and its key may have expired since.
             None if written.saturating_add(key.retention) <= now => Some(Err(NoAnswer::KeyExpired)),
             None => self.is_full(key, now).then_some(Err(NoAnswer::KeysFull)),
         }
@@ -80,7 +80,7 @@ impl Keys {
         ended.take(excess).count() < excess
     }
 
-    /// Notes a request for which [`find`](Self::find) has returned `None`, and drops the keys that have ended.
+    /// Records a request for which [`find`](Self::find) has returned `None`, and drops the expired keys.
     pub(super) fn remember(&mut self, (key, fingerprint): (Key, u64), time: Time, answer: Option<&[u8]>) {
         let now = self.clock(time);
         while let Some(first) = self.answered.first_entry().filter(|first| first.key().0 <= now) {
@@ -144,7 +144,7 @@ impl Keys {
 mod tests {
     use super::*;
 
-    /// It is kept for 10 microseconds, in a table for two keys.
+    /// A key with a retention of 10 microseconds, in a table for two keys.
     const fn key(number: u64) -> (Key, u64) {
         (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST, turned_back: 0 }, 7)
     }
@@ -178,7 +178,7 @@ mod tests {
         let later = (Key { turned_back: keys.turned_back(), ..key(1).0 }, 7);
         assert_eq!(keys.find(later, Time(54), Time(54)), Some(Ok(&b"one"[..])));
         assert_eq!(keys.find(later, Time(55), Time(55)), None);
-        // A late copy of the first request brings its time with it.
+        // A late copy of the first request carries its old time, which makes the key expire.
         assert_eq!(keys.find(key(1), Time(1000), Time(1000)), Some(Err(NoAnswer::KeyExpired)));
     }
 

@@ -24,7 +24,7 @@ use crate::shared::{Agreement, DIGESTS, ServiceState};
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS: u32 = 128;
 
-/// A member leaves digests out rather than spend more than one part in so many of its time on them, as it would in a replay.
+/// A member skips digests rather than spend more than this fraction (1/n) of its time on them, as it would in a replay.
 const DIGEST_SHARE: u32 = 10;
 
 /// Why a member must end.
@@ -58,24 +58,24 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 
 /// One member's copy of a replicated application. Reads and writes may call it while it executes.
 pub struct Core<A> {
-    /// A state on disk has none, and is loaded in place.
+    /// Makes an empty application. `None` for a state on disk, which is loaded in place.
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
     witness: Mutex<Option<Witness<A>>>,
     pub(super) traits: Traits,
     /// The highest version of the set that a state here has had.
     version: AtomicU32,
-    /// No digest is taken before this time, unless an operator waits for it.
+    /// No digest is taken before this time, unless it is demanded or the log records it.
     digest_at: Mutex<Instant>,
     state: RwLock<State<A>>,
-    /// It has a lock of its own, so that a write does not wait for the application.
+    /// The clients have their own lock, so that submitting a write does not wait for the application.
     clients: RwLock<Clients>,
     recent: Recent,
     pub(super) leadership: Leadership,
 }
 
 impl<A: Application> Core<A> {
-    /// A state in memory comes with `create`, one on disk without. Streams get `stream_memory` bytes of the newest decrees.
+    /// `create` is `None` for a state on disk. Streams can read the newest decrees, up to `stream_memory` bytes.
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
             create: create.map(Arc::from),
@@ -91,7 +91,7 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Says what `create` makes.
+    /// Declares whether the objects that `create` makes may share data.
     #[must_use]
     pub fn with_objects(self, objects: Objects) -> Core<A> {
         Core { objects, ..self }
@@ -116,17 +116,17 @@ impl<A: Application> Core<A> {
         self.version.load(Ordering::Acquire)
     }
 
-    /// The state as it is. Execution waits for the lock.
+    /// The current state. Execution waits while the guard is held.
     pub fn state(&self) -> RwLockReadGuard<'_, State<A>> {
         self.state.read()
     }
 
-    /// The same, unless the application changes it for longer than `patience`.
+    /// Like [`state`](Self::state), but `None` if the application keeps the state locked for longer than `patience`.
     pub fn state_within(&self, patience: Duration) -> Option<RwLockReadGuard<'_, State<A>>> {
         if patience.is_zero() { self.state.try_read() } else { self.state.try_read_for(patience) }
     }
 
-    /// The clients of `write_once`. Whoever needs the state too locks that first.
+    /// The clients of `write_once`. A caller that also needs the state must lock the state first.
     pub fn clients(&self) -> RwLockReadGuard<'_, Clients> {
         self.clients.read()
     }
@@ -139,7 +139,7 @@ impl<A: Application> Core<A> {
     /// Executes a decree that has requests.
     ///
     /// # Errors
-    /// Then the member must end. The outcome of each request that was not released is unknown.
+    /// When the member must stop. The outcome of each request that was not released is then unknown.
     pub fn execute(
         &self,
         vote: &Vote,
@@ -154,7 +154,7 @@ impl<A: Application> Core<A> {
             }
             count += 1;
             callers.hold(done);
-            // A transaction on disk may still fail.
+            // A state on disk releases no answer early, because its transaction may still fail.
             if count % ANSWERS == 0 && !self.is_on_disk() {
                 callers.release();
             }
@@ -162,7 +162,7 @@ impl<A: Application> Core<A> {
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
         state.is_torn = true;
-        // The clients may have answers of a failed transaction, which a leader would give to repeats.
+        // A failure ends the term, because `clients` may hold answers of a failed transaction, which a leader would give to repeats.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
             if head.time < state.time {
                 self.clients.write().keys.turn_back(state.time.0 - head.time.0);
@@ -187,7 +187,7 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// Gives the application a batch. Its failure names the command, in the error and in the directory [V7-52].
+    /// Passes a batch to the application. If a command fails, both the error and a note in the directory name it [V7-52].
     fn apply(
         &self,
         state: &mut State<A>,
@@ -230,11 +230,11 @@ impl<A: Application> Core<A> {
         Err(Ended { why, ..failure })
     }
 
-    /// Shows the node how far the state is, after a batch with this head or after a load.
+    /// Publishes the state's progress to the node, after a batch with this `head`, or after a load.
     fn publish(&self, state: &mut State<A>, service: &ServiceState, head: Option<Head>) {
         let applied = &mut *service.applied.lock();
         (applied.decree, applied.time) = (state.decree, state.time);
-        // Otherwise each record would call for the next digest.
+        // A batch that only records a digest is no change. Otherwise each record would cause another digest, without end.
         if !head.is_some_and(|head| head.only_records) {
             (applied.changed_at, applied.is_unchecked) =
                 (state.decree, head.is_none_or(|head| head.check.is_none()));
@@ -259,16 +259,16 @@ impl<A: Application> Core<A> {
         state.answers.publish(applied);
     }
 
-    /// Execution waits meanwhile, and reads do not [V7-49].
+    /// Takes a digest of the state if one is due. Execution waits meanwhile, but reads do not [V7-49].
     fn take_digest(&self, is_demanded: bool, host: &impl Host, service: &ServiceState) {
         let (begun, mut next_at, state) = (host.now(), self.digest_at.lock(), self.state.read());
-        // A replay needs only the newest digest in its log, and needs that whatever it costs.
+        // A replay takes only the newest digest that its log records, regardless of the cost.
         let expected = service.applied.lock().agreement.expected.decree;
         let is_due = state.decree > expected && (begun >= *next_at || is_demanded);
         if !self.traits.has_digest || !(is_due || state.decree == expected) {
             return;
         }
-        // Otherwise the library's own request would end every member.
+        // A panic is caught, because otherwise the library's own request would crash every member.
         let digest = caught(|| state.application.digest());
         let took = host.now().since(begun);
         *next_at = begun + took * DIGEST_SHARE;
@@ -294,8 +294,8 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// Begins the run `run` with a saved state and its decree. Without one, a state in memory is empty, and one on disk continues
-    /// as it is.
+    /// Begins the run `run` with a saved state and its decree. Without a saved state, a state in memory starts empty, and a state on disk
+    /// stays as it is.
     ///
     /// # Errors
     /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
@@ -309,7 +309,7 @@ impl<A: Application> Core<A> {
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
         let (service, version) = (host.service(), self.traits.version);
         service.attach(self.traits);
-        // In memory the last state stays readable meanwhile.
+        // A state in memory is loaded into a new object, so the old state stays readable meanwhile.
         let (clients, mut state) = match &self.create {
             Some(create) => {
                 self.keep_witness(&service);
@@ -337,7 +337,7 @@ impl<A: Application> Core<A> {
         self.set_alarm(&mut state, host)
     }
 
-    /// Notes what the first object saves, before any other one is made.
+    /// Records what the first object saves, before any other object is made. See `Witness`.
     fn keep_witness(&self, service: &ServiceState) {
         if self.objects == Objects::OneAtATime || !service.checks().proves_checkpoints {
             return;
@@ -353,7 +353,7 @@ impl<A: Application> Core<A> {
         });
     }
 
-    /// The proof for a checkpoint of the present state. `None` if it gets none [V7-59].
+    /// The proof for a checkpoint of the current state. `None` if the checkpoint cannot be proved [V7-59].
     pub fn proof(&self) -> Option<Proof>
     where
         A: 'static,
@@ -370,13 +370,13 @@ impl<A: Application> Core<A> {
         Some(proof(create, digest, self.objects))
     }
 
-    /// Whether the member must end after a load has failed. A store that cannot be opened leaves nothing else to try, and an older
-    /// checkpoint leads to the same version.
+    /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that
+    /// is too new, because a replay from an older checkpoint reaches the same version.
     pub fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
         TooOld::is(error) || (self.is_on_disk() && !had_saved_state)
     }
 
-    /// Makes a state on disk durable, and returns how far it is. `None` for a state in memory.
+    /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
     pub fn stored_position(&self, host: &impl Host) -> io::Result<Option<StoredPosition>> {
         if self.is_on_disk() { self.state.write().stored_position(host) } else { Ok(None) }
     }

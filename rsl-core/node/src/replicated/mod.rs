@@ -8,14 +8,14 @@
 //! | `batch` | which requests of a decree reach the application |
 //! | `request` | the envelope of a command in the log |
 //! | `rules` | the version of the set, and the commands that it has skipped |
-//! | `proof` | whether a checkpoint brings the state back |
+//! | `proof` | whether loading a checkpoint restores the state |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
 //! | `keys` | the idempotency keys with their answers |
 //! | `fingerprint` | whether a repeat has the same command |
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
-//! | `alarm` | when the leader submits a request that only brings its time |
+//! | `alarm` | when the leader submits a request that only carries a time |
 //! | `recent` | the newest decrees, for streams |
 
 mod alarm;

@@ -1,10 +1,10 @@
-//! What the library keeps in the store of an application on disk, so that it is as new as the state.
+//! The notes that the library keeps in the store of a state on disk, so that they are always as new as the state.
 //!
 //! | key | value |
 //! |---|---|
 //! | 0 | `RSLNOTE1`, the position, the time, and the highest key that counts |
 //! | 1 | the rules, the clients of `write_once` and the idempotency keys, as a checkpoint has them |
-//! | from 2 | the answers to them since then, a batch each |
+//! | from 2 | the answers since note 1 was written, one batch per note |
 
 use std::io;
 
@@ -16,11 +16,11 @@ use super::request::{Key, Time};
 use super::{RequestId, Rules, load_head};
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
-/// The clients are written anew when the answers since then are so many batches, or longer than the clients by so many bytes.
+/// Note 1 is rewritten when there are this many notes, or when the later notes exceed it by `SLACK` bytes.
 const MOST_KEYS: u32 = 4096;
 const SLACK: usize = 64 << 10;
 
-/// Values that the application stores under their keys, in place of earlier ones.
+/// Values that the application must store under their keys, replacing earlier values.
 #[derive(Debug, Default)]
 #[must_use = "a restart needs them"]
 pub struct Notes(Vec<(u32, Vec<u8>)>);
@@ -59,7 +59,7 @@ pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> 
     Ok((StoredPosition::read(&mut head)?, Time(head.read_u64::<LE>()?), head.read_u32::<LE>()?))
 }
 
-/// How far a store has come. An empty one has no notes, and only the beginning of a load writes a note 0 of zeroes.
+/// The position of a store. An empty store has no notes, whereas a note 0 of zeroes marks an unfinished load.
 pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
     let head = read_head(note)?;
     Ok(if head == Default::default() && note(0)?.is_some() { StoredPosition::LOADING } else { head.0 })
@@ -94,7 +94,7 @@ impl Notebook {
         write_key(key, time, answer, &mut self.answers).expect("memory takes it");
     }
 
-    /// The rules have changed, or the clients have in another way than by an answer.
+    /// Makes the next notes rewrite note 1, because the rules have changed, or the clients have changed other than by an answer.
     pub(super) const fn rewrite(&mut self) {
         self.is_outdated = true;
     }
@@ -108,7 +108,7 @@ impl Notebook {
         clients: &Clients,
     ) -> Notes {
         let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
-        // Many idempotency keys make a long note, which must not be written again after each few batches.
+        // Many idempotency keys make note 1 long, and a long note must not be rewritten every few batches.
         let has_many = self.last >= MOST_KEYS && self.last as usize >= self.base / 1024;
         let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + SLACK;
         if self.is_outdated || (is_full && !answers.is_empty()) {

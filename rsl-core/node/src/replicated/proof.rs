@@ -13,12 +13,12 @@ use crate::execution::Proof;
 /// What is known about the objects that a program makes for its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Objects {
-    /// The program expects one at a time, so its checkpoints get no proof.
+    /// The program expects only one object at a time, so its checkpoints get no proof.
     #[default]
     OneAtATime,
-    /// Their factory holds something, which it may hand to all of them.
+    /// The factory captures data, which all objects may share.
     MayShare,
-    /// Their factory holds nothing.
+    /// The factory captures nothing.
     Separate,
 }
 
@@ -50,16 +50,16 @@ impl Write for Print {
 impl Print {
     pub(super) fn of(application: &impl Application, limit: usize) -> Print {
         let mut print = Print { length: 0, limit, sum: Checksum::new() };
-        // A save that fails does so in the same way each time.
+        // An error is ignored: a save that fails does so in the same way each time, so the results stay comparable.
         let _ = caught(|| application.save(&mut print));
         print
     }
 }
 
-/// The first object of a process, which never gets a checkpoint or a command. If it changes all the same, the objects share their
-/// state, and loading one of them would overwrite the others.
+/// The first object of a process, which never gets a checkpoint or a command. If it changes anyway, the objects share their state, and
+/// loading one of them would overwrite the others.
 pub(super) struct Witness<A> {
-    /// `None` until a loaded object has taken its place.
+    /// `None` while the first object is still the live state, before a loaded object has replaced it.
     pub(super) application: Option<A>,
     pub(super) empty: Print,
 }
@@ -71,7 +71,7 @@ impl<A: Application> Witness<A> {
     }
 }
 
-/// The proof for a state with this digest, if it has one.
+/// Makes the proof for a state. `expected` is the state's digest, if it has one.
 pub(super) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: Option<u64>,

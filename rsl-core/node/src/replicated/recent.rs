@@ -1,4 +1,4 @@
-//! Each member keeps its newest decrees in memory for the stream of applied commands, so a reader holds up nobody.
+//! Each member keeps its newest decrees in memory for the stream of applied commands, so that a slow reader blocks nobody.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use rsl_core_protocol::wire::Vote;
 use super::answers::Encoded;
 use super::{Kind, Position, Request, Time};
 
-/// What a decree counts against the limit beside its bytes.
+/// The bytes that each decree counts against the limit, in addition to its own size.
 const OVERHEAD: usize = 512;
 
 /// A decree as a stream sees it.
@@ -18,13 +18,13 @@ const OVERHEAD: usize = 512;
 pub struct AppliedDecree {
     vote: Vote,
     time: Time,
-    /// The places of the repeated and the skipped ones among its requests, in order.
+    /// The indexes of the repeated and the skipped requests, in ascending order.
     repeats: Vec<u32>,
     answers: Arc<Encoded>,
 }
 
 impl AppliedDecree {
-    /// The encoded answer to the command at this place.
+    /// The encoded answer to the command with this index.
     pub fn answer(&self, index: u32) -> Option<&[u8]> {
         self.answers.get(index)
     }
@@ -38,7 +38,7 @@ impl AppliedDecree {
         self.time
     }
 
-    /// The first position after it.
+    /// The first position after this decree.
     pub fn next_position(&self) -> Position {
         Position::after(self.vote.decree())
     }
@@ -59,7 +59,7 @@ impl AppliedDecree {
 struct Kept {
     entries: VecDeque<AppliedDecree>,
     bytes: usize,
-    /// All commands from here on are among the entries, or still to come.
+    /// Every command from this position on is in `entries`, or is not applied yet.
     oldest: Position,
 }
 
@@ -78,7 +78,7 @@ impl Recent {
         }
     }
 
-    /// The application has loaded a state that has no command after this decree.
+    /// Forgets all decrees, because the application has loaded the state after this decree.
     pub(super) fn restart(&self, decree: Decree) {
         let oldest = if decree == Decree::ZERO { Position::default() } else { Position::after(decree) };
         *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
@@ -98,7 +98,7 @@ impl Recent {
         }
     }
 
-    /// The first decree that may have a command at `from` or later. If that is gone, the error is the oldest position.
+    /// The first decree that may have a command at `from` or later. If `from` was dropped, the error is the oldest kept position.
     pub fn find(&self, from: Position) -> Result<Option<AppliedDecree>, Position> {
         let kept = self.kept.lock();
         if from < kept.oldest {

@@ -18,12 +18,12 @@ const CHECKED: u8 = 4;
 const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
-/// An alarm with one of these in place of a command asks for a digest. An earlier release applies the same empty batch.
+/// An alarm with one of these in place of a command asks for a digest. An earlier release treats it as a plain alarm.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
-/// An alarm with this and a position orders a skip.
+/// An alarm with this prefix and a position orders a skip.
 const SKIP: &[u8] = b"RSLSKIP!";
-/// An alarm with this, a decree, a digest and a version records what the members have agreed on.
+/// An alarm with this prefix, a decree, a digest and a version records an agreed digest.
 const AGREED: &[u8] = b"RSLAGREE";
 /// Added to the kind of a request with a time.
 const TIMED: u8 = 0x80;
@@ -33,23 +33,22 @@ const TIMED: u8 = 0x80;
 pub struct RequestId {
     /// The client. Each client chooses another number, for instance a random one.
     pub client: u64,
-    /// The number of the request, higher than that of the client's last one. Only the last answer is remembered. Where a set sees
-    /// more than a million clients in its life, each should begin at the present time in microseconds; see
-    /// `Replicated::write_once`.
+    /// The number of the request, higher than that of the client's last request. Only the last answer is remembered. If a set sees more
+    /// than a million clients in its life, each client should begin at the current time in microseconds; see `Replicated::write_once`.
     pub number: u64,
 }
 
-/// The idempotency key of a request. The request carries all that decides about it, so the members need no equal settings.
+/// The idempotency key of a request. The request carries the limits for its key, so the members' settings may differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
     /// A hash of the bytes that the client has chosen.
     pub hash: [u64; 2],
-    /// For how many microseconds the set keeps it.
+    /// For how many microseconds the set keeps the key.
     pub retention: u64,
     /// The bytes that all keys may take with their answers.
     pub memory: u64,
-    /// By how many microseconds operators had taken the set's time back, as far as the writer knew. Without it, a request from
-    /// before such a reset would never count as too old.
+    /// By how many microseconds operators had set the set's time back, as far as the writer knew. Without this value, a request from before
+    /// such a reset would never expire.
     pub turned_back: u64,
 }
 
@@ -58,23 +57,23 @@ pub struct Key {
 pub struct Time(pub u64);
 
 impl Time {
-    /// The first one that is not before `time`.
+    /// Converts `time`, rounded up to a microsecond.
     pub fn reaching(time: SystemTime) -> Time {
         Time::since_1970(time.duration_since(UNIX_EPOCH).unwrap_or_default())
     }
 
-    /// The same, for a clock that shows the time since 1970.
+    /// Converts a duration since 1970, rounded up to a microsecond.
     pub fn since_1970(time: Duration) -> Time {
         Time(u64::try_from(time.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX))
     }
 
-    /// The time of the batch of this vote, if the batch before had this time. Bytes that are no request have none.
+    /// The time of this vote's batch, if `self` is the time of the previous batch. Malformed requests are ignored.
     #[must_use]
     pub fn after(self, vote: &Vote) -> Time {
         Head::of(vote, self).time
     }
 
-    /// The same time as the standard library has it.
+    /// Converts to a `SystemTime`.
     pub fn system(self) -> SystemTime {
         UNIX_EPOCH + Duration::from_micros(self.0)
     }
@@ -95,24 +94,24 @@ pub enum Kind {
     Command,
     /// A command that is applied once. Its leader has kept it out of the log if the client was forgotten.
     Numbered(RequestId),
-    /// The same from any member. Whether the client was forgotten is decided when it is executed.
+    /// Like `Numbered`, but from any member. Execution decides whether the client was forgotten.
     Checked(RequestId),
     /// A command that is applied once within the retention of its key. It always has a time.
     Keyed(Key),
     /// Every member takes a checkpoint after its decree.
     Checkpoint,
-    /// It only brings its time.
+    /// The request only carries a time.
     Alarm,
     /// The members take a digest of their state after its decree.
     Check {
-        /// An operator waits for it, so no member leaves it out to save time.
+        /// An operator or a member waits for the digest, so no member skips it to save time.
         is_demanded: bool,
     },
     /// The set has this version of its service from this decree on, unless it has a higher one.
     Version(u32),
-    /// Its time replaces that of the set, even if it is earlier.
+    /// The request's time replaces the time of the set, even if it is earlier.
     ResetTime,
-    /// The command at this earlier position is not applied. Members look for it in the log before they get there.
+    /// The command at this earlier position is not applied. Members read ahead in the log to find such a request in time.
     Skip(Position),
     /// The members have had this digest after an earlier decree.
     Agreed(AgreedDigest),
@@ -122,17 +121,17 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) time: Time,
-    /// The highest version that they name.
+    /// The highest version that the requests name.
     pub(super) version: u32,
-    /// Whether they ask for a digest, and whether an operator waits for that.
+    /// `Some` if a request asks for a digest, with whether that digest is demanded.
     pub(super) check: Option<bool>,
-    /// The last digest that they record, and whether that is all they do.
+    /// The last digest that the requests record, and whether they do nothing else.
     pub(super) agreed: Option<AgreedDigest>,
     pub(super) only_records: bool,
 }
 
 impl Head {
-    /// `before` is the time of the batch before.
+    /// `before` is the time of the previous batch.
     pub(super) fn of(vote: &Vote, before: Time) -> Head {
         let mut head = Head { time: before, version: 0, check: None, agreed: None, only_records: true };
         let mut reset = None;
@@ -188,7 +187,7 @@ impl Kind {
         }
     }
 
-    /// The digest that these bytes of a request record, if they do.
+    /// The agreed digest that this request records, if any.
     #[inline]
     pub(crate) fn agreed_in(request: &[u8]) -> Option<AgreedDigest> {
         let (decree, rest) = request.strip_prefix(&[ALARM])?.strip_prefix(AGREED)?.split_first_chunk()?;
@@ -200,7 +199,7 @@ impl Kind {
         })
     }
 
-    /// The position that these bytes of a request order to skip, if they do. It is quick for all other requests.
+    /// The position that this request orders to skip, if any. Returns quickly for all other requests.
     #[inline]
     pub(crate) fn skip_in(request: &[u8]) -> Option<Position> {
         let (decree, index) = request.strip_prefix(&[ALARM])?.strip_prefix(SKIP)?.split_first_chunk()?;
@@ -224,13 +223,13 @@ impl Kind {
     }
 }
 
-/// Why bytes are no request.
+/// Why bytes are not a valid request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRequest {
-    /// It ends before its command.
+    /// The request ends before its command begins.
     #[error("a request is too short for its kind")]
     Short,
-    /// Its kind is unknown.
+    /// The kind of the request is unknown.
     #[error("a request of kind {0} needs a later version of this library")]
     Kind(u8),
 }
@@ -238,7 +237,7 @@ pub enum BadRequest {
 /// A request as it is read.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// What it wants.
+    /// The kind of the request.
     pub kind: Kind,
     /// When it was submitted.
     pub time: Option<Time>,
@@ -247,7 +246,7 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Reads any bytes.
+    /// Parses a request from arbitrary bytes.
     #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Request<'_>, BadRequest> {
         let (kind, mut rest) = bytes.split_first().ok_or(BadRequest::Short)?;
@@ -289,7 +288,7 @@ impl Request<'_> {
         Ok(Request { kind, time, command: rest })
     }
 
-    /// All replicas have to apply the same commands, so one that cannot read a chosen request ends.
+    /// Parses a committed request. Panics if it is unreadable, because a replica must stop rather than apply other commands than the rest.
     #[inline]
     pub(super) fn read(bytes: &[u8]) -> Request<'_> {
         Request::parse(bytes).unwrap_or_else(|error| panic!("{error}"))

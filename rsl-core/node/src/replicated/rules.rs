@@ -7,15 +7,15 @@ use rsl_core_protocol::types::Decree;
 
 use super::{Clients, Position, Time};
 
-/// Comes before the clients in a checkpoint, unless the rules are those of every earlier release.
+/// Precedes the clients in a checkpoint. Default rules are left out, so that earlier releases can read the checkpoint.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
 
-/// What decides how commands are applied, beside the application.
+/// The part of the replicated state, outside the application, that decides how commands are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// The version of the service that all members have had.
+    /// The version of the set: the highest version of the service that all members have run.
     pub version: u32,
-    /// The commands that an operator has had skipped, in ascending order.
+    /// The commands that were skipped on an operator's order, in ascending order.
     pub skipped: Vec<Position>,
 }
 
@@ -33,7 +33,7 @@ impl Rules {
         })
     }
 
-    /// Reads the beginning of a checkpoint. Returns the rest of it too.
+    /// Reads the rules at the beginning of a checkpoint. Also returns a reader for the rest of the checkpoint.
     fn load(from: &mut dyn Read) -> io::Result<(Rules, impl Read)> {
         let (mut first, mut rules) = (vec![0; MAGIC.len()], Rules::default());
         from.read_exact(&mut first)?;

@@ -21,14 +21,14 @@ const SYNC: Duration = Duration::from_secs(1);
 pub struct State<A> {
     pub(super) application: A,
     pub(super) run: u64,
-    /// It has no command after this decree.
+    /// The last decree whose commands the state contains.
     pub(super) decree: Decree,
     pub(super) time: Time,
     pub(super) rules: Rules,
     pub(super) answers: Answers,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
-    /// Of a state on disk, with the time of its last sync.
+    /// The notebook of a state on disk, and the time of its last sync.
     notebook: Option<(Notebook, Instant)>,
 }
 
@@ -46,12 +46,12 @@ impl<A: Application> State<A> {
         }
     }
 
-    /// Whether the application has failed in the middle of a batch. No consistent read may see it then.
+    /// Whether the application has failed in the middle of a batch. Consistent reads must not see such a state.
     pub const fn is_torn(&self) -> bool {
         self.is_torn
     }
 
-    /// The run of the replica that has loaded it. Within a run the state only advances.
+    /// The run of the replica that has loaded this state. Within a run the state only advances.
     pub const fn run(&self) -> u64 {
         self.run
     }
@@ -61,7 +61,7 @@ impl<A: Application> State<A> {
         &self.application
     }
 
-    /// The state has no command after this decree.
+    /// The last decree whose commands the state contains.
     pub const fn decree(&self) -> Decree {
         self.decree
     }
@@ -81,10 +81,10 @@ impl<A: Application> State<A> {
         &self.rules
     }
 
-    /// Takes what holds for the whole batch of a decree.
+    /// Adopts the time, the version and the skips of a decree, before its batch is applied.
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
         if head.time < self.time {
-            // That moves the clock of the keys.
+            // A reset of the time shifts the clock of the idempotency keys, which note 1 stores.
             self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
         }
         (self.decree, self.time) = (decree, head.time);
@@ -129,7 +129,7 @@ impl<A: Application> State<A> {
         self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC)
     }
 
-    /// Makes a state on disk durable, and asks it how far it is.
+    /// Makes a state on disk durable, and returns its position.
     pub(super) fn stored_position(&mut self, host: &impl Host) -> io::Result<Option<StoredPosition>> {
         let Some(store) = self.application.as_store() else { return Ok(None) };
         store.sync(Notes::default())?;
@@ -137,7 +137,7 @@ impl<A: Application> State<A> {
         read_position(&|key| store.note(key)).map(Some)
     }
 
-    /// Takes the state of a checkpoint at this position. Without one, a state on disk continues as it is. Returns its clients.
+    /// Loads a checkpoint at this position, and returns its clients. Without a checkpoint, a state on disk stays as it is.
     pub(super) fn load(
         &mut self,
         from: Option<&mut dyn Read>,
@@ -150,7 +150,7 @@ impl<A: Application> State<A> {
         if let Some(from) = from {
             (self.rules, clients, self.time) = load_head(from)?;
             TooOld::check(self.rules.version, own_version)?;
-            // A crash from here on leaves a part of a state, and `read_position` recognizes these notes.
+            // A crash during the load leaves a partial state, which `read_position` recognizes by these notes.
             let mut notebook = Notebook::default();
             let loading =
                 notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);

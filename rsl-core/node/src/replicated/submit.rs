@@ -13,7 +13,7 @@ use crate::{Refused, ServiceState};
 /// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
 
-/// One leadership of this member. A call that is polled late can find the member leading again, so it compares terms, not roles.
+/// One period of leadership of this member. A call that is polled late may find the member leading again, so it compares terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term(u64);
 
@@ -28,18 +28,18 @@ pub(super) struct Leadership {
 /// Why a command may not enter the log yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TooEarly {
-    /// It needs a higher version of the set.
+    /// The command needs a higher version of the set.
     Version {
         /// The version of the set, as far as this member has executed.
         version: u32,
-        /// No member that this one hears lacks the needed version, so it is worth a wait.
+        /// No reachable member is known to lack the needed version, so waiting may help.
         may_rise: bool,
     },
-    /// It needs a time, and this member has not heard the clocks of a majority.
+    /// The command needs a time, and this member has not heard the clocks of a majority.
     Clocks,
-    /// It has an idempotency key, which a member may not be able to read.
+    /// The command has an idempotency key, and some member may be unable to read keys.
     Keys {
-        /// No member is known to lack them, so it is worth a wait.
+        /// No member is known to be unable to read keys, so waiting may help.
         may_come: bool,
     },
 }
@@ -49,7 +49,7 @@ pub enum TooEarly {
 pub enum Admission<Answer, Call> {
     /// The member does not lead.
     NotLeader,
-    /// It has yet to execute the requests of earlier leaders. Try again when it has, or when its term has ended.
+    /// The member has not yet executed the requests of earlier leaders. Try again when it has, or when its term has ended.
     Recovering,
     /// The request is not new, and stays out of the log.
     Known(Result<Answer, NoAnswer>),
@@ -68,22 +68,22 @@ impl<A: Application> Core<A> {
         self.leadership.is_recovered.load(Ordering::Acquire)
     }
 
-    /// This leader has executed the requests of all earlier ones.
+    /// Records that this leader has executed the requests of all earlier leaders.
     pub fn recovered(&self) {
         self.leadership.is_recovered.store(true, Ordering::Release);
     }
 
-    /// This member has stopped leading.
+    /// Records that this member has stopped leading.
     pub fn end_term(&self) {
         self.leadership.is_recovered.store(false, Ordering::Release);
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Lets a command that needs this version of the set become a request, with or without an idempotency key. Returns the time that
-    /// it carries. `clocks` reads the wall clock, and the monotonic one of the node.
+    /// Checks that a command may enter the log. It `needs` a version of the set, and may have an idempotency key. Returns the time for its
+    /// request. `clocks` reads the wall clock, and the node's monotonic clock.
     ///
     /// # Errors
-    /// When it may not enter the log yet. The version never falls, so a command that passes here is never too early there [V7-53].
+    /// When the command may not enter the log yet. The version never falls, so a command that passes is also valid in the log [V7-53].
     pub fn admit(
         &self,
         (needs, has_key): (u32, bool),
@@ -98,7 +98,7 @@ impl<A: Application> Core<A> {
                     && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest),
             });
         } else if has_key && !service.knows_keys.load(Ordering::Acquire) && !self.clients().keys.is_on() {
-            // The first key in the log switches them on, and ends a member that does not know them [V7-62].
+            // The first key in the log enables keys for the set, and stops any member that cannot read them [V7-62].
             return Err(TooEarly::Keys { may_come: !service.lacks_keys.load(Ordering::Acquire) });
         } else if !self.keeps_time() && !has_key {
             return Ok(None);
@@ -112,12 +112,13 @@ impl<A: Application> Core<A> {
         Key { hash, retention, memory, turned_back: self.clients().keys.turned_back() }
     }
 
-    /// Calls `submit` if a request of [`Kind::Numbered`] may enter the log. It comes with its [`Application::fingerprint`]. The caller holds one of the [`NUMBERED_SLOTS`].
-    /// `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending: until then the core is in an earlier term.
+    /// Calls `submit` if a request of [`Kind::Numbered`], given with its [`Application::fingerprint`], may enter the log. The caller holds
+    /// one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the core
+    /// is still in an earlier term then.
     ///
-    /// Once in the log, the repeat of a forgotten client is executed, as by every release. So the leader keeps it out. The first
-    /// copy is either executed here, and `clients` shows it, or it is a request of this leader that has a slot. The slots are too
-    /// few for its client to be forgotten before the repeat is executed.
+    /// Every release executes the repeat of a forgotten client once it is in the log, so the leader must keep it out. Either the first copy
+    /// was executed here, and `clients` shows that, or it is a pending request of this leader and holds a slot. In the second case there
+    /// are too few slots for the client to be forgotten before the repeat is executed.
     pub fn submit_numbered<Call>(
         &self,
         (id, fingerprint): (RequestId, u64),
@@ -127,7 +128,7 @@ impl<A: Application> Core<A> {
         if !is_leader {
             return Admission::NotLeader;
         }
-        // The lock keeps the execution from passing between the check and the request.
+        // The lock keeps execution from advancing between the check and the submission.
         let clients = self.clients();
         if !self.is_recovered() {
             return Admission::Recovering;
@@ -140,8 +141,8 @@ impl<A: Application> Core<A> {
     /// Begins a write at any member, which may take `timeout`.
     ///
     /// # Errors
-    /// When its client is forgotten. Execution alone cannot decide that, because the members need not agree on the clients that
-    /// were forgotten before the first request of [`Kind::Checked`].
+    /// When the client is forgotten. Execution alone cannot decide that, because the members need not agree on the clients that were
+    /// forgotten before the first request of [`Kind::Checked`].
     pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
         if let Kind::Checked(id) = kind {
             forgotten(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)?;
@@ -160,11 +161,11 @@ impl Kind {
 /// Why one attempt of a write at any member has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The replica has given it back before a leader took it, for instance to restart in place.
+    /// The replica has returned the write before a leader accepted it, for instance to restart in place.
     NotTaken,
-    /// It is never executed, for any other reason.
+    /// The write was refused for another reason, and is never executed.
     Refused,
-    /// It may be executed.
+    /// The write may still be executed.
     Unknown,
 }
 
@@ -194,7 +195,7 @@ pub enum Next {
 /// The attempts of one write at any member.
 #[derive(Clone, Debug)]
 pub struct Retries {
-    /// It has a number or a key.
+    /// The write has a number or a key, so a retry cannot apply it twice.
     is_once: bool,
     timeout: Duration,
     may_be_executed: bool,
@@ -206,7 +207,7 @@ impl Retries {
         self.timeout.saturating_sub(elapsed)
     }
 
-    /// An attempt has failed, `elapsed` after the write began.
+    /// Decides what follows an attempt that has failed `elapsed` after the write began.
     pub fn failed(&mut self, failure: Failure, elapsed: Duration) -> Next {
         let has_time = elapsed < self.timeout;
         match failure {

@@ -67,7 +67,7 @@ struct State {
     draining: bool,
     stopped: bool,
     cookie_len: u64,
-    /// The longest vote that all members take.
+    /// The longest vote that all members accept.
     limit: u64,
     /// Commands in order of submission. The requests after the last other command are in `requests`.
     waiting: Vec<Command>,
@@ -137,7 +137,7 @@ impl Admission {
         }
     }
 
-    /// Notes when requests arrive.
+    /// Adds a stopwatch that records when requests arrive.
     #[must_use]
     pub fn timed_by(self, stopwatch: impl Stopwatch + 'static) -> Admission {
         Admission { stopwatch: Some(Box::new(stopwatch)), ..self }
@@ -169,12 +169,12 @@ impl Admission {
         len + ENVELOPE + state.cookie_len <= state.limit
     }
 
-    /// No longer request is accepted, whatever the other members take.
+    /// This replica's own upper bound for the length of a request. The other members may have lower limits.
     pub const fn longest_request(&self) -> u64 {
         self.max_vote_len
     }
 
-    /// Sets the longest vote that all members take, and returns the earlier one.
+    /// Sets the longest vote that all members accept, and returns the previous limit.
     pub(crate) fn set_limit(&self, limit: u64) -> u64 {
         std::mem::replace(&mut self.state.lock().limit, limit)
     }
@@ -190,7 +190,7 @@ impl Admission {
         Ok(())
     }
 
-    /// Accepts all of these requests, or none. Against the limit they count like one.
+    /// Accepts all of these requests, or none. The queue limit treats them as one request.
     pub fn submit_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
         let lens = || requests.iter().map(|(payload, _)| payload.len() as u64);
         let (size, mut state) = (lens().map(|len| len + OVERHEAD).sum::<u64>(), self.state.lock());
@@ -227,7 +227,7 @@ impl Admission {
         }
     }
 
-    /// Accepts a request in any role.
+    /// Accepts a request that is forwarded to the primary. The replica may have any role.
     pub(crate) fn forward(&self, write: Write) -> Result<(), Refused> {
         let (len, mut state) = (write.payload.len() as u64, self.state.lock());
         if len == 0 || !self.fits(&state, len) {
@@ -326,7 +326,7 @@ impl Admission {
         self.is_open.store(false, Ordering::Release);
     }
 
-    /// Whether the application has been notified that it is primary (NotifyStatus).
+    /// Whether the admission is open. It opens when a promotion is queued, so the application may not have been notified yet.
     pub fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
@@ -357,8 +357,8 @@ impl Admission {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Counts the end of so many requests with payloads of `len` bytes in all. The sum does not include requests of an
-    /// earlier term, so it may briefly be too low.
+    /// Subtracts `count` finished requests with `len` bytes of payload from the queue size. A demotion resets that size, so requests of an
+    /// earlier term can briefly make it too low.
     pub(crate) fn release(&self, count: u64, len: u64) {
         let less = |queued: u64| Some(queued.saturating_sub(len + count * OVERHEAD));
         let _ = self.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);

@@ -1,11 +1,11 @@
-//! The digests that the members have agreed on in the log, and whether this member's state has them too [V7-58].
+//! The digests that the members have agreed on in the log, and whether this member's state reproduces them [V7-58].
 
 use crate::types::Decree;
 
 /// A digest that members have agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AgreedDigest {
-    /// It is that of the state after this decree.
+    /// The digest is of the state after this decree.
     pub decree: Decree,
     /// The digest.
     pub digest: u64,
@@ -14,34 +14,34 @@ pub struct AgreedDigest {
 }
 
 impl AgreedDigest {
-    /// Whether it says more than an earlier one. The word of an older build counts even after that of newer ones.
+    /// Whether this record supersedes `earlier`: it has a later decree, or the same decree and comes from an older build.
     pub(crate) fn replaces(self, earlier: AgreedDigest) -> bool {
         self.decree > earlier.decree || (self.decree == earlier.decree && self.version < earlier.version)
     }
 }
 
-/// What a state has made of the agreed digests since it was loaded.
+/// How the state compares with the agreed digests since it was loaded.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
-    /// The newest one that was executed, whether or not it binds this build.
+    /// The newest agreed digest that was executed, whether or not it binds this build.
     pub(crate) newest: AgreedDigest,
-    /// The newest one that binds this build. A start reads it ahead, so that its replay takes only that digest.
+    /// The newest agreed digest that binds this build. A start reads ahead to find it, so that the replay takes only that digest.
     pub(crate) expected: AgreedDigest,
-    /// The newest decree at which the state has had the agreed digest, or was not bound by it.
+    /// The newest decree at which the state has matched the agreed digest, or was not bound by it.
     pub(crate) reproduced: Decree,
-    /// The one that the state has not had.
+    /// The agreed digest that the state has failed to match.
     pub(crate) refuted: Option<AgreedDigest>,
 }
 
 impl Agreement {
-    /// Takes a digest from the log, which may still be ahead of the state.
+    /// Records an agreed digest from the log. The state may not have reached its decree yet.
     pub(crate) fn expect(&mut self, agreed: AgreedDigest) {
         if agreed.replaces(self.expected) {
             self.expected = agreed;
         }
     }
 
-    /// Takes a digest of the own state.
+    /// Compares a digest of this member's state with the expected one.
     pub(crate) fn compare(&mut self, decree: Decree, digest: u64) {
         if (decree, digest) == (self.expected.decree, self.expected.digest) {
             self.reproduced = self.reproduced.max(decree);

@@ -1,9 +1,9 @@
-//! Notes in the directory how far the application has come and which command it has not finished, so that an operator can skip that
-//! command and no applied one [V7-52].
+//! Records in the directory the last applied decree and the command that the application has not finished. So an operator can skip that
+//! command, but never an applied one [V7-52].
 //!
-//! A panic or an error is noted when it happens. An application may also take the whole process with it. For that, a start says in the
-//! note that it executes its log. If the next start finds that word, it notes each command before it is applied. After the start, the
-//! execution touches neither the file nor its lock.
+//! A panic or an error is recorded when it happens. But an application may also crash the whole process. So each start sets a flag in the
+//! file while it executes its log. If the next start finds that flag, it records each command before applying it. After the start,
+//! execution touches neither the file nor its lock, unless a command fails.
 
 use std::fmt;
 use std::io;
@@ -23,7 +23,7 @@ pub(crate) struct Breadcrumb {
     /// The last decree that the application has applied, and the one in the file.
     applied: AtomicU64,
     written: AtomicU64,
-    /// This start has not got through its log yet, which ends with this decree.
+    /// This start is still executing its log, which ends with the decree `end_of_start`.
     is_starting: AtomicBool,
     end_of_start: AtomicU64,
     file: Mutex<NoteFile>,
@@ -34,7 +34,7 @@ struct NoteFile {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
     note: ExecutionNote,
-    /// The last start has not got through its log, so each command is noted. What that has named stays until its decree.
+    /// The last run failed in a command or during its start, so each command is recorded. A named command stays until its decree.
     is_tracing: bool,
 }
 
@@ -66,7 +66,7 @@ impl Breadcrumb {
         self.end_of_start.store(decree.0, SeqCst);
     }
 
-    /// Whether the execution may write the file, so that it must not run on the loop.
+    /// Whether execution may write the file. It must not run on the loop's thread then.
     pub(crate) fn is_watching(&self) -> bool {
         self.is_starting.load(SeqCst)
     }
@@ -81,7 +81,7 @@ impl Breadcrumb {
         self.applied.load(SeqCst) > self.written.load(SeqCst)
     }
 
-    /// The application is about to get a batch. Returns whether each of its commands has to be [noted](Self::note).
+    /// Called before the application gets a batch. Returns whether each of its commands has to be [noted](Self::note).
     pub(crate) fn begin(&self, decree: Decree) -> bool {
         let Some(mut file) = self.is_watching().then(|| self.file.lock()).filter(|_| self.is_watching())
         else {
@@ -95,14 +95,14 @@ impl Breadcrumb {
 
     pub(crate) fn note(&self, unfinished: Unfinished) {
         let mut file = self.file.lock();
-        // The reason of the last run stays until this one knows better.
+        // If this is the command of the last run's failure, the reason of that failure is kept.
         if self.is_watching() && file.note.unfinished.replace(unfinished) != Some(unfinished) {
             file.note.why.clear();
             self.write(&mut file, false);
         }
     }
 
-    /// The application has applied the batch of a decree.
+    /// Records that the application has applied the batch of a decree.
     pub(crate) fn finish(&self, decree: Decree) {
         self.applied.fetch_max(decree.0, SeqCst);
         if let Some(mut file) = self.is_watching().then(|| self.file.lock())
@@ -114,7 +114,7 @@ impl Breadcrumb {
         }
     }
 
-    /// A start finds the state at this decree. If that was copied, it may have the command that the note names, which cannot be skipped then.
+    /// Clears the note if the state that a start has loaded, such as a copy, contains the named command. That cannot be skipped then.
     pub(crate) fn pass(&self, decree: Decree) {
         let mut file = self.file.lock();
         if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
@@ -124,7 +124,7 @@ impl Breadcrumb {
         }
     }
 
-    /// The application has failed.
+    /// Durably records the command in which the application has failed, and stops further writes of the file.
     pub(crate) fn fail(&self, unfinished: Unfinished, why: &str) {
         let mut file = self.file.lock();
         (file.note.unfinished, file.note.why) = (Some(unfinished), why.chars().take(4096).collect());
@@ -139,7 +139,7 @@ impl Breadcrumb {
         let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
         if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
         {
-            // A power failure must not bring back the word that this member has not applied a command.
+            // After a traced start the write is durable, so that a power failure cannot bring back a note that calls the command unapplied.
             let is_durable = std::mem::take(&mut file.is_tracing);
             file.note = ExecutionNote::default();
             self.write(&mut file, is_durable);
@@ -148,7 +148,7 @@ impl Breadcrumb {
         }
     }
 
-    /// The run ends in good order. A look that hangs in the file is not waited for.
+    /// Writes the last progress and closes the file. Gives up after a second if a check of the files hangs with the lock.
     pub(crate) fn close(&self) {
         if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
             self.has_news().then(|| self.write(&mut file, false));
@@ -156,7 +156,7 @@ impl Breadcrumb {
         }
     }
 
-    /// Nothing depends on the file but an operator's command, which is refused without it.
+    /// Ignores errors: only `rsl skip` depends on the file, and is refused without it.
     fn write(&self, file: &mut NoteFile, is_durable: bool) {
         file.note.applied = Decree(self.applied.load(SeqCst));
         self.written.store(file.note.applied.0, SeqCst);
@@ -183,7 +183,7 @@ impl NoteFile {
                 )
             }
         };
-        // The old reason goes first. After a crash in between, it would otherwise blame a command that has not failed.
+        // The old reason is truncated first. Otherwise, after a crash between the two steps, it would blame a command that has not failed.
         if file.size()? > text.len() as u64 {
             file.set_len(text.len() as u64)?;
             file.sync()?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Callbacks nest when one starts, replays or unloads another replica. Beyond this depth a thread counts as inside all.
+/// Callbacks nest when one starts, replays or unloads another replica. Beyond this depth a thread counts as inside every replica.
 const MOST_NESTED: usize = 16;
 
 // These have no destructor, so they can still be read while the process exits.
@@ -20,7 +20,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct CallbackLock {
     lock: RwLock<()>,
-    /// Its address tells the replica from the others of the process.
+    /// The address of this allocation identifies the replica within the process.
     replica: Arc<u8>,
 }
 
@@ -58,7 +58,7 @@ impl CallbackLock {
         Inside(())
     }
 
-    /// Whether the calling thread is inside a callback of this replica, and so cannot wait for its end [API-107].
+    /// Whether the calling thread is inside a callback of this replica, and so must not wait for the replica to stop [API-107].
     pub fn is_inside(&self) -> bool {
         let is_own = |replica: &Cell<usize>| replica.get() == Arc::as_ptr(&self.replica).addr();
         REPLICAS.with(|replicas| replicas.get(..DEPTH.get()).is_none_or(|entered| entered.iter().any(is_own)))

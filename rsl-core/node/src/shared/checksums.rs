@@ -1,15 +1,16 @@
 //! A running checksum over decrees: of the committed entries, or of the answers to them [V7-47].
 //!
-//! Members may begin it at different decrees, so their sums differ. But the sum grows by the same amount between two decrees at all that
-//! have executed the same. Each keeps it at the same decrees: the newest ones, and rounder and rounder ones before.
+//! Members may begin the sum at different decrees, so their sums differ. But between two decrees the sum grows by the same amount at all
+//! members that have executed the same. All keep the sum at the same decrees: the newest ones, and before those at multiples of ever higher
+//! powers of two.
 
 use std::collections::VecDeque;
 
 use crate::types::Decree;
 
-/// So many are kept of the decrees that are an odd multiple of each power of two.
+/// The number of sums that are kept per level. A level holds the decrees that are odd multiples of one power of two.
 const KEPT: usize = 32;
-/// About so many are sent, so that the message fits into one Ethernet frame.
+/// The approximate number of sums in a sample, chosen so that the message fits into one Ethernet frame.
 const SENT: usize = 64;
 
 /// The sums after some of the executed decrees.
@@ -28,17 +29,17 @@ pub(crate) struct Checksums {
 pub(crate) enum Comparison {
     /// Both have executed the same from the first of these decrees to the last.
     Same(Decree, Decree),
-    /// They have executed something else in at least one of these decrees.
+    /// The members differ in at least one decree of this range.
     Different(Decree, Decree),
 }
 
 impl Checksums {
-    /// The state after `decree` was loaded.
+    /// Begins a new sum, because the state after `decree` was loaded.
     pub(crate) fn restart(&mut self, decree: Decree) {
         *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
     }
 
-    /// Continues after the last of these sums. The first one is 0.
+    /// Continues after the last of these sums. The first sum must be 0.
     pub(crate) fn resume(sums: &[(Decree, u64)]) -> Checksums {
         let mut checksums = Checksums::default();
         checksums.restart(sums.first().map_or(Decree::ZERO, |(decree, _)| *decree));
@@ -84,7 +85,7 @@ impl Checksums {
         self.sample_of(SENT)
     }
 
-    /// The same with about so many sums, and two of each level at least.
+    /// Like [`sample`](Self::sample) with about `size` sums, but at least two of each level.
     pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
         let each = (size / levels().count().max(1)).max(2) - 1;
@@ -109,7 +110,7 @@ pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
     (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1)
 }
 
-/// Compares the own sums with the sample of another member. `None` if they have no two decrees in common.
+/// Compares this replica's sums with the sample of another member. `None` if they have fewer than two decrees in common.
 pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u64)]) -> Option<Comparison> {
     let mut common =
         theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));
@@ -126,7 +127,7 @@ pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u6
     (last > first).then(|| Comparison::Same(first.next(), last))
 }
 
-/// Whether the samples of two members show that they have executed something else.
+/// Whether the samples of two members show that their executions differ.
 #[must_use]
 pub fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
     let own = |decree| one.binary_search_by_key(&decree, |(at, _)| *at).ok().map(|place| one[place].1);

@@ -1,6 +1,6 @@
 //! The time that a majority of the members' clocks has reached.
 //!
-//! The time of a set is the latest in its requests, in every release. So one wrong clock has to be kept out where a request gets its
+//! In every release, the time of a set is the latest time in its requests. So a wrong clock has to be filtered out where a request gets its
 //! time: no member writes a time that a majority has not reached [V7-51].
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::replicated::Time;
 use crate::types::Instant;
 
-/// A clock counts as right if it is this close to the majority. Their readings are old by the time that they took to arrive.
+/// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the other clocks' readings.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
@@ -30,17 +30,17 @@ impl Offset {
     }
 }
 
-/// The range in which the own clock decides what a majority has reached. Outside it, the clocks of the others do.
+/// The bounds that the other members' clocks set for the majority's time. Between the bounds, this replica's clock decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MajorityClock {
     low: Option<Offset>,
     high: Option<Offset>,
-    /// Another member has heard the majority.
+    /// The value comes from another member, because this replica has not heard a majority itself.
     pub(crate) is_hearsay: bool,
 }
 
 impl MajorityClock {
-    /// From the clocks of other voters, and the own one, which counts for `own` voters. `None` if they are fewer than `quorum`.
+    /// Combines the clocks of other voters with the local clock, which counts for `own` voters. `None` if they are fewer than `quorum`.
     pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
         others.sort_unstable_by(|a, b| b.cmp(a));
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
@@ -48,12 +48,12 @@ impl MajorityClock {
         (others.len() + own >= quorum).then_some(MajorityClock { low, high, is_hearsay: false })
     }
 
-    /// What another member has found.
+    /// The majority's clock as another member has reported it.
     pub(crate) const fn told(clock: Offset) -> MajorityClock {
         MajorityClock { low: Some(clock), high: Some(clock), is_hearsay: true }
     }
 
-    /// The latest time that a majority has reached, if the own clock shows `own` at `now`.
+    /// The latest time that a majority has reached, if the local clock shows `own` at `now`.
     pub(crate) fn reached(self, own: Time, now: Instant) -> Time {
         let time = self.low.map_or(own, |low| own.max(low.shows(now)));
         self.high.map_or(time, |high| time.min(high.shows(now)))
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(time(9000, &[100, 90], 1, 2), Some(102));
         assert_eq!(time(1, &[100, 110], 1, 2), Some(102));
         assert_eq!(time(9000, &[9000, 100, 100, 100], 1, 3), Some(102));
-        // Of two that are left, the one that is behind decides.
+        // If only two clocks are known, the one that is behind decides.
         assert_eq!([time(9000, &[100], 1, 2), time(102, &[9000], 1, 2)], [Some(102); 2]);
         assert_eq!([time(9000, &[], 1, 2), time(9000, &[100], 0, 2)], [None; 2]);
         assert_eq!(time(9000, &[100, 90, 9000], 0, 2), Some(102));

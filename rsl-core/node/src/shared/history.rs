@@ -1,7 +1,7 @@
 //! The hash of the committed history [V7-47].
 //!
-//! It covers requests and changes of the members, and continues across restarts and copies of checkpoints. It begins anew only at a
-//! checkpoint that came without one, and the history before that decree is then unknown.
+//! The hash covers requests and changes of the members, and continues across restarts and copies of checkpoints. It begins anew only at a
+//! checkpoint that came without a hash. The history before that checkpoint is then unknown.
 
 use std::collections::VecDeque;
 
@@ -9,9 +9,9 @@ use super::checksums::{Checksums, term};
 use crate::types::Decree;
 use crate::wire::{HistorySample, ListHash, Vote};
 
-/// At least so many of the newest decrees have their hash, even if their log is deleted.
+/// The minimum number of newest decrees whose hash is kept, even if their log is deleted.
 const NEWEST: usize = 1024;
-/// About so many hashes are stored in the identity file.
+/// The approximate number of hashes in the identity file.
 const STORED: usize = 128;
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ fn checksum_of(vote: &Vote) -> u64 {
 }
 
 impl History {
-    /// Continues after the checkpoint of `decree`. `known` counts only if it has the hash after that very decree.
+    /// Continues after the checkpoint of `decree`. `known` is used only if it has the hash after exactly that decree.
     pub(crate) fn resume(decree: Decree, known: &[(Decree, u64)]) -> History {
         let known = known.iter().position(|(at, _)| *at == decree).map(|place| &known[..=place]);
         let sums = Checksums::resume(known.unwrap_or(&[(decree, 0)]));
@@ -50,7 +50,7 @@ impl History {
         }
     }
 
-    /// The entries before this decree are not read from the log again.
+    /// Drops the hashes before `first`, because those entries are not read from the log again.
     pub(crate) fn trim(&mut self, first: Decree) {
         let needed = usize::try_from(self.last().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
         self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(NEWEST)));
@@ -66,14 +66,14 @@ impl History {
         self.all.iter().rev().nth(back).copied().or_else(|| self.sums.after(decree))
     }
 
-    /// Whether another entry was committed at the decree of this one.
+    /// Whether the committed entry of this vote's decree differs from the vote.
     pub(crate) fn contradicts(&self, vote: &Vote) -> bool {
         let decree = vote.decree();
         let hashes = self.after(decree).zip(self.after(decree.previous()));
         hashes.is_some_and(|(after, before)| after.wrapping_sub(before) != term(decree, checksum_of(vote)))
     }
 
-    /// The first hash, and those that are known of these decrees, in ascending order.
+    /// The known hashes after these decrees, and the first hash, in ascending order.
     fn at(&self, decrees: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
         let decrees = decrees.into_iter().chain([self.sums.first()]);
         let mut hashes: Vec<_> = decrees.filter_map(|decree| Some((decree, self.after(decree)?))).collect();
@@ -82,14 +82,14 @@ impl History {
         hashes
     }
 
-    /// What a member states: the hash at its checkpoint, at its last decree, and at rounder and rounder decrees before that.
+    /// The hashes for a statement: at the checkpoint, at the last decree, and at that decree rounded down to multiples of 4, 16, 64 etc.
     pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
         let rounded =
             (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
         self.at(rounded.chain(checkpoint)).into_iter().collect()
     }
 
-    /// The hashes at the decrees that a member has stated, if it is behind and could not compare others.
+    /// This replica's hashes at the decrees that another member has stated, if that member is behind and can compare no later ones.
     pub(crate) fn answer(&self, theirs: &[(Decree, u64)]) -> Option<HistorySample> {
         let is_behind = theirs.last().is_some_and(|(last, _)| *last <= self.last());
         is_behind.then(|| theirs.iter().filter_map(|(at, _)| Some((*at, self.after(*at)?))).collect())
@@ -100,7 +100,7 @@ impl History {
         self.at(self.sums.sample_of(STORED).into_iter().map(|(decree, _)| decree).chain(checkpoints))
     }
 
-    /// The part of a sample in which the hash grows as it does in the releases that leave out changes of the members.
+    /// The part of a sample since the last change of the members. Earlier releases leave changes out of the hash, so only it compares.
     pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
         sample.retain(|(decree, _)| *decree >= self.unchanged_from);
         sample
@@ -113,12 +113,12 @@ impl History {
         )
     }
 
-    /// The number with which a member asks for the entries from this decree on: where its hash begins, and that hash. 0 is unknown.
+    /// The proof in a request for the entries from this decree on: where the hash begins, and the hash before `from`. 0 means unknown.
     pub(crate) fn proof(&self, from: Decree) -> u64 {
         self.after(from.previous()).map_or(0, |hash| self.sums.first().0 << 32 | hash & u64::from(u32::MAX))
     }
 
-    /// Whether a member with this [proof](Self::proof) has committed something else before that decree.
+    /// Whether a member with this [proof](Self::proof) has committed other entries before `from`.
     pub(crate) fn refutes(&self, from: Decree, proof: u64) -> bool {
         let own = self.proof(from);
         own != 0 && proof != 0 && own >> 32 == proof >> 32 && own != proof

@@ -43,28 +43,28 @@ use crate::start::Started;
 use crate::types::{Configuration, Decree, MemberId, ProtocolVersion, SetId};
 use crate::wire::Header;
 
-/// The part of a node that any thread may use. Nothing in it waits for an event: the driver wakes whoever has work.
+/// The part of a node that any thread may use. Nothing in it blocks on an event: the driver wakes the thread that has work.
 #[derive(Debug)]
 pub struct NodeState {
-    /// How far the replica is.
+    /// The progress of the replica.
     pub progress: Arc<Progress>,
     /// The requests on their way to the loop.
     pub admission: Admission,
     /// The work on its way to the application.
     pub order: Mutex<ExecutionOrder>,
-    /// Keeps callbacks apart.
+    /// Keeps callbacks from overlapping.
     pub callbacks: CallbackLock,
     /// The position of a state on disk.
     pub stored: Stored,
-    /// What a `Replicated` has done, and what the other members say about theirs.
+    /// What a `Replicated` has applied, and what the other members report about their applications.
     pub service: Arc<ServiceState>,
     /// The configuration in the executed state [API-93].
     pub configuration: Mutex<Configuration>,
     /// The identity of the set, after the members have agreed on it.
     pub set_identity: Mutex<Option<SetId>>,
-    /// Where the clients reach the members, as these have said themselves.
+    /// The client address that each member has announced.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
-    /// What the members of the last proposed change have announced when they were last heard.
+    /// The features that the members of the last proposed change announced last.
     pub(crate) features: Mutex<std::collections::BTreeMap<crate::types::MemberId, u64>>,
     pub(crate) history: Arc<Mutex<History>>,
     /// The replica has stopped, because it differs from a majority.
@@ -96,7 +96,7 @@ impl NodeState {
         }
     }
 
-    /// Publishes what a start in this version has restored.
+    /// Publishes what a start has restored, and the protocol version of that start.
     pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
         let (progress, recovered) = (&self.progress, &started.recovered);
         let is_under_repair =
@@ -112,7 +112,7 @@ impl NodeState {
         *self.configuration.lock() = recovered.state_configuration.clone();
     }
 
-    /// The last note of a run in its directory. It waits for the disk.
+    /// Writes the last progress of this run to its directory. Waits for the disk.
     pub fn close_notes(&self) {
         self.service.breadcrumb.close();
     }
@@ -120,7 +120,7 @@ impl NodeState {
     /// Accepts a request for whichever member is primary.
     ///
     /// # Errors
-    /// Like [`Admission::submit`], and while the state is missing: its copy might contain the request, which would have no answer.
+    /// Like [`Admission::submit`]. Also while the state is missing: a copied state might contain the request, but not its answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
         if self.progress.lacks_state() { Err(Refused::NotForwarded) } else { self.admission.forward(write) }
     }
@@ -140,12 +140,12 @@ impl NodeState {
         self.stored.is_on() || self.service.is_on()
     }
 
-    /// What a request for votes or a checkpoint has in place of its checksum: the fingerprint of the set, or 0 as with legacy.
+    /// The value for the checksum field of a request for votes or a checkpoint: the set's fingerprint, or 0 as in the legacy library.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.set_identity.lock().map_or(0, SetId::fingerprint)
     }
 
-    /// Whether the sender of this request may have votes or a checkpoint. One of another set or history may not [V7-45] [V7-47].
+    /// Whether the sender may fetch votes or a checkpoint. Refuses members of another set, or with another history [V7-45] [V7-47].
     pub fn serves(&self, request: &Header) -> bool {
         let own = self.fingerprint();
         let is_of_set = own == 0 || request.checksum == 0 || request.checksum == own;
@@ -157,7 +157,7 @@ impl NodeState {
         self.admission.is_open() && !self.progress.has_untold_demotion()
     }
 
-    /// Allows or forbids checkpoints. That counts at once, also for a save that the engine has ordered. Returns the command for the
+    /// Allows or forbids checkpoints. This takes effect at once, even for a save that the engine has ordered. Returns the command for the
     /// engine [API-99].
     pub fn allow_saving(&self, allow: bool) -> Command {
         self.allows_saving.store(allow, Ordering::SeqCst);

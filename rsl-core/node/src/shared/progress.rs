@@ -12,7 +12,7 @@ use crate::types::{Decree, Instant, ProtocolVersion};
 pub struct Progress {
     /// Never decreases while a replica runs [API-103].
     executed: AtomicU64,
-    /// The last decree that was executed as a whole.
+    /// The last decree whose execution is complete.
     finished: AtomicU64,
     passed: AtomicU64,
     /// A state on disk has to be copied from another member.
@@ -21,13 +21,12 @@ pub struct Progress {
     lease: AtomicU64,
     saving: AtomicBool,
     pipelining: AtomicBool,
-    /// Since when the loop has not answered a probe, in microseconds of the replica's clock; 0 means that it has.
+    /// Since when a probe of the loop is unanswered, in microseconds of the replica's clock; 0 means that none is.
     probed: AtomicU64,
     role: AtomicU8,
     /// The current protocol version, as a number.
     version: AtomicU16,
-    /// The number of decrees that were passed to the execution thread but not executed, and of other jobs that count
-    /// like decrees [PROTO-138].
+    /// The number of decrees that were passed to the execution thread but are not executed yet [PROTO-138].
     pending: AtomicU64,
     /// How often the replica has stopped being primary without the application knowing that yet.
     untold_demotions: AtomicU64,
@@ -51,7 +50,7 @@ impl Progress {
         self.executed.store(decree.0, Ordering::SeqCst);
     }
 
-    /// The last decree that was executed as a whole.
+    /// The last decree whose execution is complete.
     pub fn finished(&self) -> Decree {
         Decree(self.finished.load(Ordering::SeqCst))
     }
@@ -61,8 +60,8 @@ impl Progress {
         self.finished.store(decree.0, Ordering::SeqCst);
     }
 
-    /// Whether a read may see the state that needs decree `at`. A consistent read needs the `whole` decree, and a fast read only
-    /// that its execution has begun.
+    /// Whether a read that needs decree `at` may run. A consistent read needs the `whole` decree to be executed, whereas a fast read only
+    /// needs its execution to have begun.
     pub fn is_readable(&self, at: Decree, whole: bool) -> bool {
         let reached = if whole { self.finished() } else { self.executed() };
         reached >= at && !self.lacks_state()
@@ -70,7 +69,7 @@ impl Progress {
 
     /// Whether a lease shows that the state contains everything that was answered before this call.
     pub fn is_current(&self, now: impl FnOnce() -> Instant) -> bool {
-        // The lease comes first, because what was chosen before it began says nothing.
+        // The lease is read first: `passed` is complete only if it is read after the lease has begun.
         self.lease().is_some_and(|until| now() < until) && self.finished() >= self.passed()
     }
 
@@ -149,13 +148,13 @@ impl Progress {
         self.pipelining.store(yes, Ordering::Relaxed);
     }
 
-    /// Notes a question to the loop. Returns how long the oldest one has waited.
+    /// Records a probe of the loop. Returns how long the oldest unanswered probe has waited.
     pub fn probe(&self, now: Instant) -> Duration {
         let earlier = self.probed.compare_exchange(0, now.0, Ordering::SeqCst, Ordering::SeqCst).err();
         earlier.map_or(Duration::ZERO, |since| now.since(Instant(since)))
     }
 
-    /// The loop has answered.
+    /// Records that the loop has answered its probes.
     pub fn answer_probe(&self) {
         self.probed.store(0, Ordering::SeqCst);
     }

@@ -63,7 +63,7 @@ pub struct Cookie(pub u64);
 impl Cookie {
     /// No cookie. This is NULL in legacy.
     pub const NONE: Cookie = Cookie(0);
-    /// That of an operator's change of the members, which the application has not asked for. No pointer has this value.
+    /// Marks an operator's change of the members, which the application has not asked for. No pointer has this value.
     #[doc(hidden)]
     pub const OPERATOR: Cookie = Cookie(u64::from_le_bytes(*b"RSLADMIN"));
 

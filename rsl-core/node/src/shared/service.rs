@@ -13,26 +13,26 @@ use crate::replicated::{Kind, Position, Rules, Time};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// A member keeps and reports so many of its newest digests.
+/// The number of newest digests that a member keeps and reports.
 pub(crate) const DIGESTS: usize = 8;
 
 /// What an application says about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traits {
-    /// Its requests carry a time.
+    /// The application's requests carry a time.
     pub keeps_time: bool,
-    /// It offers a digest of its state.
+    /// The application offers a digest of its state.
     pub has_digest: bool,
-    /// The highest version of the set that it can run.
+    /// The highest version of the set that the application can run.
     pub version: u32,
 }
 
 /// The settings for the checks of an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checks {
-    /// A checkpoint of a state in memory counts only after a fresh object has loaded it.
+    /// A checkpoint of a state in memory is published only after a fresh object has loaded it.
     pub proves_checkpoints: bool,
-    /// The digests of builds below this version do not bind this one.
+    /// This build need not reproduce the digests of builds below this version.
     pub digest_since_version: u32,
 }
 
@@ -45,26 +45,26 @@ impl Default for Checks {
 /// What the application has done so far.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    /// Its state has no command after this decree, and has this time and these rules.
+    /// The last decree whose commands the state contains, and the state's time and rules.
     pub(crate) decree: Decree,
     pub(crate) time: Time,
     pub(crate) rules: Rules,
-    /// The running checksum of its answers: after decrees, and after the newest commands.
+    /// The running checksum of the answers: after decrees, and after each of the newest commands.
     pub(crate) answers: Checksums,
     pub(crate) trail: Trail,
     /// The checksum of the answers in the present decree.
     pub(crate) of_decree: u64,
-    /// Its answers cannot be encoded, so there are no checksums of them.
+    /// The answers cannot be encoded, so there are no checksums of them.
     pub(crate) lacks_answers: bool,
-    /// Its newest digests, and how long the last one has taken.
+    /// The newest digests, and how long the last one took.
     pub(crate) digests: VecDeque<(Decree, u64)>,
     pub(crate) digest_took: Duration,
-    /// It has applied a batch since the members last took a digest.
+    /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
     /// The last decree that asked for a digest, and the last one that may have changed the state.
     pub(crate) checked_at: Decree,
     pub(crate) changed_at: Decree,
-    /// Its last digest has failed.
+    /// The last attempt to take a digest has failed.
     pub(crate) lacks_digest: bool,
     pub(crate) agreement: Agreement,
     /// The decree of the newest checkpoint that has waited for an agreed digest.
@@ -72,7 +72,7 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// The answers up to this decree were given elsewhere, or by an earlier process.
+    /// Begins new checksums after this decree, because this process has not computed the earlier answers.
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.answers.restart(decree);
         self.trail.restart(decree);
@@ -94,16 +94,16 @@ pub struct ServiceState {
     pub(crate) load_error: Mutex<Option<String>>,
     /// Why the replica has started without a state, if its application has refused the checkpoint [HARD-374].
     pub(crate) refusal: OnceLock<String>,
-    /// The lowest version among the other members that this one hears.
+    /// The lowest version of the service among the other members that this replica is connected to.
     pub(crate) lowest_version: Mutex<Option<u32>>,
-    /// Every member is known to read idempotency keys, or one is known not to.
+    /// Whether every member is known to read idempotency keys, and whether any member is known not to.
     pub(crate) knows_keys: AtomicBool,
     pub(crate) lacks_keys: AtomicBool,
-    /// There is a new digest, or a checkpoint needs one, so the reports do not wait for their time.
+    /// There is a new digest, or a checkpoint needs one, so the next turn sends reports at once.
     pub(crate) has_news: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
     pub(crate) cannot_agree: AtomicBool,
-    /// Why the last checkpoint has failed its proof: here, and at all other members that this one hears.
+    /// Why the last checkpoint has failed its proof at this member. The second is set if it has failed at all other reachable members.
     pub(crate) failed_proof: Mutex<Option<String>>,
     pub(crate) failed_proof_of_others: Mutex<Option<String>>,
 }
@@ -114,7 +114,7 @@ impl ServiceState {
         self.traits.get().is_some()
     }
 
-    /// Takes the settings, before the start.
+    /// Stores the settings. Called before the start.
     pub fn configure(&self, checks: Checks) {
         self.checks.get_or_init(|| checks);
     }
@@ -123,7 +123,7 @@ impl ServiceState {
         self.checks.get().copied().unwrap_or_default()
     }
 
-    /// Whether this build must have an agreed digest too. It cannot know how a newer one computes its digest [V7-58].
+    /// Whether this build must reproduce the agreed digest. It need not if a newer build, whose digest may differ, has made it [V7-58].
     pub(crate) fn is_bound_by(&self, agreed: AgreedDigest) -> bool {
         let versions =
             |traits: &Traits| self.checks().digest_since_version.min(traits.version)..=traits.version;
@@ -132,7 +132,7 @@ impl ServiceState {
             .is_some_and(|traits| traits.has_digest && versions(traits).contains(&agreed.version))
     }
 
-    /// The newest decree at which the state has had the agreed digest. `None` if the application gives no digests.
+    /// The newest decree at which the state has matched the agreed digest. `None` if the application gives no digests.
     pub(crate) fn reproduced(&self, applied: &Applied) -> Option<Decree> {
         let has_digest = self.traits.get().is_some_and(|traits| traits.has_digest) && !applied.lacks_digest;
         has_digest.then(|| {
@@ -140,13 +140,13 @@ impl ServiceState {
         })
     }
 
-    /// Whether the state lacks a digest that the log has.
+    /// Whether the state has failed to match an agreed digest in the log.
     pub(crate) fn is_refuted(&self) -> bool {
         self.applied.lock().agreement.refuted.is_some()
     }
 
-    /// Whether the checkpoint of this decree may count. If not, the member asks for a digest after it. That shows a state that only
-    /// this build has, and lets every start check what it has loaded [V7-58].
+    /// Whether the checkpoint of this decree may be published. If not, the member asks for a later digest. That digest exposes a state that
+    /// only this build produces, and lets every start check what it has loaded [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
         let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.refuted.is_none();
@@ -157,7 +157,7 @@ impl ServiceState {
         may
     }
 
-    /// Why the leader waits for a checkpoint in vain, if it does. `saves_here`: it makes its own.
+    /// The failed proof that keeps the leader from getting a checkpoint, if any. `saves_here`: the leader saves the checkpoint itself.
     pub fn failed_proof(&self, saves_here: bool) -> Option<String> {
         if saves_here { &self.failed_proof } else { &self.failed_proof_of_others }.lock().clone()
     }
@@ -177,12 +177,12 @@ impl ServiceState {
         self.clock.lock().map(|clock| clock.time_for_request(own, now))
     }
 
-    /// Whether the replica may give its checkpoints to others. One that takes another state has given up its own.
+    /// Whether the replica may give its checkpoints to others. It may not while it replaces its state with another member's.
     pub fn serves_checkpoints(&self) -> bool {
         !matches!(self.repairs.lock().pending, Some(Repair::TakeState(_)))
     }
 
-    /// The first decree that the copy of a state has to contain. An earlier state would end in the same command again.
+    /// The first decree that a copied state has to contain. With an earlier state, the replica would fail at the same command again.
     pub(crate) fn needed_decree(&self) -> Decree {
         match self.repairs.lock().pending {
             Some(Repair::Skip { position, .. }) => position.decree,
@@ -190,7 +190,7 @@ impl ServiceState {
         }
     }
 
-    /// Takes the skips that a committed vote orders. Returns whether any is new [V7-52].
+    /// Records the skips that a committed vote orders. Returns whether any is new [V7-52].
     pub(crate) fn note_skips(&self, vote: &Vote) -> bool {
         if !self.is_on() {
             return false;
@@ -199,7 +199,7 @@ impl ServiceState {
         !skips.is_empty() && self.repairs.lock().add_skips(&skips)
     }
 
-    /// Takes the digests that a vote of the log records, before a replay gets to their decrees.
+    /// Records the agreed digests in a vote of the log, before a replay reaches their decrees.
     pub(crate) fn note_agreed(&self, vote: &Vote) {
         for agreed in
             vote.request_slices().filter_map(Kind::agreed_in).filter(|agreed| self.is_bound_by(*agreed))
@@ -213,7 +213,7 @@ impl ServiceState {
         self.repairs.lock().skips.iter().copied().filter(|skip| skip.decree == decree).collect()
     }
 
-    /// A decree is executed, with or without commands. `is_given`: the application did not have it already.
+    /// Records an executed decree, with or without commands. `is_given` is false if the state contained the decree already.
     pub(crate) fn finish(&self, decree: Decree, is_given: bool) {
         if !self.is_on() {
             return;

@@ -8,21 +8,21 @@ use parking_lot::Mutex;
 use crate::storage::{Resume, StoredPosition};
 use crate::types::{Ballot, Decree, Position};
 
-/// How far a state on disk has come, as the replica knows it.
+/// The position of a state on disk, as the replica knows it.
 #[derive(Debug, Default)]
 pub struct Stored {
     is_on: AtomicBool,
     /// The application is not given the decrees up to this one.
     skips_through: AtomicU64,
-    /// The last decree that it was given.
+    /// The last decree that the application was given.
     given: AtomicU64,
-    /// It executes that decree, or has panicked in it.
+    /// The application is executing that decree, or has panicked in it.
     is_midway: AtomicBool,
     /// The highest ballot that the replica has promised, for the receivers of its state. `None` while it may have lost a higher one.
     pub(crate) promised: Mutex<Option<Ballot>>,
-    /// The newest vote. It is kept only while the state is missing.
+    /// The position of the newest vote. It is updated only while the state is missing.
     pub(crate) accepted: Mutex<Position>,
-    /// The replica is primary, and gets votes chosen. The set would stand still with its execution.
+    /// The replica is a working primary, so a pause of its execution would stall the whole set.
     pub(crate) serves_set: AtomicBool,
     /// Held while the state is sent to somebody.
     pub(crate) sending: Mutex<()>,
@@ -66,7 +66,7 @@ impl Stored {
         self.is_midway.load(Ordering::Relaxed)
     }
 
-    /// Checks what the application says to have made durable. The log before it may be deleted.
+    /// Checks the position that the application reports as durable, because the log before that position may then be deleted.
     pub(crate) fn check(&self, said: Option<StoredPosition>) -> io::Result<StoredPosition> {
         let (said, given) = (said.unwrap_or_default(), Decree(self.given.load(Ordering::Relaxed)));
         if said.is_loading() {

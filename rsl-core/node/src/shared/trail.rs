@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use crate::replicated::Position;
 use crate::types::Decree;
 
-/// So many commands are kept, in 4 MiB. An earlier difference is known by its decrees alone.
+/// The number of commands that are kept, in 4 MiB. An earlier difference can only be narrowed to a range of decrees.
 const KEPT: usize = 1 << 18;
-/// A sample has so many parts, so three exchanges search all that is kept.
+/// The number of parts in a sample. With 64, three exchanges search all kept commands.
 pub(crate) const PARTS: usize = 64;
 
 /// The commands after the first position, up to and including the second.
@@ -36,9 +36,9 @@ impl Entry {
 
 #[derive(Debug, Default)]
 pub(crate) struct Trail {
-    /// In ascending order. The first one only marks the beginning.
+    /// In ascending order. The first entry only marks the beginning.
     entries: VecDeque<Entry>,
-    /// No command up to this decree is missing at the end.
+    /// The last decree whose commands have all been added.
     reached: Decree,
 }
 
@@ -71,7 +71,7 @@ impl Trail {
         Some(self.entries[last].2)
     }
 
-    /// The sums at both ends of a span and at even steps between them. Empty if a part of it is not kept.
+    /// The sums at both ends of a span and at equal steps between them. Empty if a part of the span is not kept.
     pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
         let (first, end) = (self.count(from), self.count(to));
         let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(PARTS).max(1));
@@ -91,7 +91,7 @@ impl Trail {
         None
     }
 
-    /// The command in a span that has only one.
+    /// The command in a span, if the span has exactly one.
     pub(crate) fn only(&self, (from, to): Span) -> Option<Position> {
         let first = self.count(from);
         (first > 0 && self.count(to) == first + 1).then(|| self.entries[first].position())

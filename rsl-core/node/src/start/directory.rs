@@ -16,7 +16,7 @@ use rsl_core_storage::{
     LockError, LogWriter, give_up_damaged_journal, read_lineage, read_record,
 };
 
-/// A restart in place never begins a new directory where the last one was [HARD-399].
+/// Fails a restart in place if the directory of the last run is gone, instead of beginning a new directory there [HARD-399].
 pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
     let path = start.data_directory()?;
     if start.is_restart && Listing::read(&**start.disk, &path).unwrap_or_default().history().next().is_none()
@@ -36,7 +36,7 @@ pub(super) fn make_room(start: &Start<'_>) {
     };
     if let Some(path) = start.data_directory().ok().filter(is_own) {
         let journal = start.journal.and_then(|journal| start.disk.free_space(journal).ok());
-        // The same free space is taken for the same volume.
+        // Equal free space is taken to mean that the journal and the directory share a volume.
         let is_shared = journal.is_some() && journal == start.disk.free_space(&path).ok();
         Directory::make_room_to_start(
             start.disk,
@@ -52,7 +52,7 @@ pub(super) fn open_journal<J>(
     open: impl FnOnce(&Path) -> Result<J, LockError>,
 ) -> Result<Option<J>, DirectoryError> {
     let Some(path) = start.journal else { return Ok(None) };
-    // The journal may be in there.
+    // The journal may be inside the working directory, so that is created first.
     let working = start.working_dir;
     start
         .disk
@@ -67,7 +67,7 @@ pub(super) fn open_journal<J>(
         .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: source(error) })
 }
 
-/// Opens the data directory, and completes it from the runs of earlier processes. The journal then forgets these runs.
+/// Opens the data directory, and completes its log with the journal's records of earlier runs. The journal then forgets those runs.
 pub(super) fn open(
     start: &Start<'_>,
     journal: Option<&impl StartJournal>,
@@ -80,8 +80,8 @@ pub(super) fn open(
     Ok(directory)
 }
 
-/// Opens the data directory, with the records of its journal. If that is damaged and the start allows repairs, the replica learns
-/// them from the other members instead.
+/// Opens the data directory with the records of its journal. If the journal is damaged and the start allows repairs, the replica learns
+/// those records from the other members instead.
 fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
     let (disk, id) = (start.disk, start.node.id);
     let (working, add_member_id) = (start.working_dir, start.add_member_id);
@@ -114,7 +114,7 @@ pub(super) fn note_journal(
     Ok(key)
 }
 
-/// Corrects the files that another program or an operator has outdated.
+/// Corrects the small files that are outdated because another program or an operator has changed the directory.
 pub(super) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
     if !start.has_identity {
@@ -124,11 +124,11 @@ pub(super) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), 
     Ok(())
 }
 
-/// Checks the identity file, or creates the first one. After damage the directory gets a new identity, and a majority of its members
-/// supplies that of the set [V7-45].
+/// Checks the identity file, or creates the first one. If the file is damaged, the directory gets a new id, and later takes the set's
+/// identity from a majority of the members [V7-45].
 ///
 /// # Errors
-/// When the directory belongs to a member that is no peer, or cannot be examined.
+/// When the directory belongs to a member that is not in the given list, or cannot be examined.
 pub(super) fn open_identity(
     start: &Start<'_>,
     directory: &Directory,
@@ -154,7 +154,7 @@ pub(super) fn open_identity(
     let current =
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
     let (is_cleaned, newest) = examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
-    // Nothing is left of the other member, and this one has never been there.
+    // A script has deleted the other member's history, and this member has never used the directory, so it counts as empty.
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
     is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
     let Some(mut record) = known.filter(|_| !is_reused) else {
@@ -165,7 +165,7 @@ pub(super) fn open_identity(
         return Ok(record);
     };
     let (known, was_cleaned) = (record.identity, record.past.is_cleaned);
-    // ChangeReplicaSet has added this member to a configuration that has run without it, so it has promised nothing there.
+    // ChangeReplicaSet has added this member to a configuration that has run without it, so the member has lost no promise.
     let is_named = |configuration: &Configuration| {
         let own = configuration.members.nodes.iter().filter(|listed| listed.id == node.id).cloned().collect();
         let entries = ListHash::entries(&MemberSet { nodes: own, ..MemberSet::default() });
@@ -194,7 +194,7 @@ pub(super) fn open_identity(
              (see docs/RECOVERY.md#an-old-directory)",
             known.member
         );
-        // The mark comes first, because only the old identity shows the need for it.
+        // The mark of the loss is written first: after a crash, only the old identity would show that the mark is needed.
         directory.disown().map_err(failed)?;
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
         (record.generation, record.members) = (0, Vec::new());
@@ -238,7 +238,7 @@ fn examine_history(
         )
     };
     let owner = known.map_or(own, |known| known.identity.member);
-    // A restored directory has the checkpoint of another member too, but has never run.
+    // A directory restored from a backup also has another member's checkpoint, but has never run.
     let has_run = known.is_some_and(|known| known.past.voted_in > 0)
         || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
@@ -252,8 +252,8 @@ fn examine_history(
     ))
 }
 
-/// Until the first checkpoint, the members come from the caller. A list that drops one of them could make a second majority, so the
-/// list may only grow, and the longer one is recorded before it counts [V7-54].
+/// Until the first checkpoint, the caller names the members. A list that drops a member could form a second majority, so the list may only
+/// grow, and the longer list is recorded before it is used [V7-54].
 pub(super) fn check_list(
     start: &Start<'_>,
     directory: &Directory,
@@ -279,7 +279,7 @@ pub(super) fn check_list(
     Ok(directory.write_record(record).map_err(failed)?)
 }
 
-/// The replica continues if that fails, because nothing depends on the file yet, and it writes the file again before anything does.
+/// Only logs a failure: nothing depends on the file yet, and the replica writes it again before anything does.
 fn write_identity(directory: &Directory, record: &DirectoryRecord) {
     if let Err(error) = directory.write_record(record) {
         tracing::error!(%error, "the identity file cannot be written");

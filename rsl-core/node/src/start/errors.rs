@@ -47,7 +47,7 @@ pub enum StartError {
 /// The text of an error, with the entry of the runbook that says what to do.
 fn with_entry(error: &RestoreError) -> String {
     let text = error.to_string();
-    // An error that names an entry itself knows its cause better.
+    // An error that already names an entry of the runbook keeps that more specific entry.
     if text.contains("docs/RECOVERY.md") {
         text
     } else {

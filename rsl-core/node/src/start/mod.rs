@@ -21,18 +21,18 @@ use rsl_core_storage::{
     read_repairs, restore_or_learn, restore_or_repair,
 };
 
-/// The application, as a start calls it.
+/// The calls that a start makes to the application.
 pub trait StartTarget: RestoreTarget {
     /// Reports the history that the directory belongs to, before any other call.
     fn identified(&mut self, directory: Provenance);
 
-    /// Gives it the open directory, and what operators have ordered for that.
+    /// Passes the open directory, and the repairs that operators have ordered for it.
     fn opened(&mut self, directory: &Directory, repairs: Repairs);
 
-    /// What has followed from the position of its state on disk. `None` if its state is in memory.
+    /// How the start resumes from the position of the state on disk. `None` for a state in memory.
     fn resume(&self) -> Option<Resume>;
 
-    /// The application has refused a checkpoint. Returns whether it can start without a state, and copy that of another member.
+    /// Called when the application has refused a checkpoint. Returns whether it can start without a state, and copy another member's.
     fn does_without_state(&mut self, why: String) -> bool;
 
     /// Why the application has failed, if it has.
@@ -41,10 +41,10 @@ pub trait StartTarget: RestoreTarget {
 
 /// An open journal, as a start uses it. Other replicas may use it at the same time.
 pub trait StartJournal {
-    /// Lends the runs of earlier processes.
+    /// Calls `read` with the journal's records of earlier processes.
     fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T;
 
-    /// Commits that a run needs none of its records, because its logs are synced.
+    /// Records durably that a run needs none of its journal records, because its logs are synced.
     fn end_run(&self, key: JournalKey);
 
     /// The mark for the data directory of a new run.
@@ -54,7 +54,7 @@ pub trait StartJournal {
     fn mark(&self, key: JournalKey, directory: &Path) -> io::Result<JournalMark>;
 }
 
-/// The restart of another consensus core.
+/// The restore procedure of another consensus core.
 pub type OtherRestore<'a> =
     &'a dyn Fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
 
@@ -80,9 +80,9 @@ pub struct Start<'a> {
     pub zeroes_ahead: usize,
     /// Whether the consensus core keeps an identity file. The model of the legacy library does not.
     pub has_identity: bool,
-    /// Takes the place of our own restart.
+    /// Replaces this library's restore procedure.
     pub restore: Option<OtherRestore<'a>>,
-    /// The replica restarts in its process, so its directory must still be at its path.
+    /// The replica restarts in place, so its directory must still be at its path.
     pub is_restart: bool,
     /// The settings of the files.
     pub files: FileSettings,
@@ -97,7 +97,7 @@ pub struct Started<J> {
     pub files: Arc<Files>,
     /// The log, ready to append.
     pub log: LogWriter,
-    /// The journal, and the name of this run in it. The directory has noted both.
+    /// The journal, and the key of this run in it. The directory has recorded both.
     pub journal: Option<(Arc<J>, JournalKey)>,
     /// The contents of the identity file.
     pub identity: Option<DirectoryRecord>,
@@ -111,7 +111,7 @@ pub struct Started<J> {
     pub is_vouched: bool,
     /// The contents of the repairs file.
     pub repairs: Repairs,
-    /// What follows from the state on disk, which fits the log. `None` for a state in memory.
+    /// How the start resumes from a state on disk, which was checked against the log. `None` for a state in memory.
     pub resume: Option<Resume>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
     pub saving_refused: bool,
@@ -175,7 +175,7 @@ impl Start<'_> {
             journal.as_deref().map(|journal| directory::note_journal(journal, &directory, &mut log, random));
         let journal = journal.zip(key.transpose()?);
         if resume.is_some() {
-            // The copy of a store takes far longer than any log, and its member counts for no majority meanwhile [XFER-54].
+            // Copying a store takes far longer than fetching logs, and the receiver counts for no majority meanwhile [XFER-54].
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
@@ -232,7 +232,7 @@ impl Start<'_> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
         let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
-        // A directory that has to learn may not know the present members, and those who have just left still offer their state.
+        // There may be a source after all: a directory in doubt may not know the current members, and removed members offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
         if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);
@@ -241,11 +241,11 @@ impl Start<'_> {
     }
 }
 
-/// `is_first`: the directory had no identity file.
+/// Logs the notes of a restore. `is_first`: the directory had no identity file.
 fn log_notes(notes: &[Note], is_first: bool) {
     for note in notes {
         match note {
-            // The files do not tell this from a legacy directory whose logs were deleted, so the replica is as careful.
+            // A restored backup looks like a legacy directory whose logs were deleted, so the replica treats both as a loss.
             Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
                 "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
                  backup. Start all members: this one votes when all others have answered, and it has learned what they have"
@@ -255,7 +255,7 @@ fn log_notes(notes: &[Note], is_first: bool) {
     }
 }
 
-/// The members in the directory count. An operator who starts a replica with others may not expect that.
+/// Warns if the given members differ from those in the directory, which take precedence.
 fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
     let ids =
         |set: &MemberSet| -> BTreeSet<String> { set.nodes.iter().map(|node| node.id.to_string()).collect() };

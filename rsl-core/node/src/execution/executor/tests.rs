@@ -13,7 +13,7 @@ use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::{Ballot, MemberId, ProtocolVersion};
 use crate::wire::{Header, VoteContent};
 
-/// A log with one entry, and the reason for which its replica has stopped.
+/// A host whose log has one entry, and that records why its replica was stopped.
 struct Machine(Vote, RefCell<Option<StopReason>>);
 
 #[rustfmt::skip]

@@ -1,4 +1,4 @@
-//! Which members have another running checksum than this one, and who is right [V7-47].
+//! Finds the members whose running checksum differs from this replica's, and decides by majority who is right [V7-47].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,9 +8,9 @@ use crate::format::Subject;
 use crate::shared::{AgreedDigest, Comparison, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
-/// The other members get this long to agree with this one, before a difference counts as undecided.
+/// How long a difference waits for a majority on either side, before it is reported as undecided.
 pub(crate) const GRACE: Duration = Duration::from_secs(2);
-/// A member that differs is not reported after it has been silent for so long. It repeats its checksums more often.
+/// A member that differs is not reported once it has been silent for this long. Members repeat their checksums more often.
 const SILENCE: Duration = Duration::from_secs(15);
 /// The most processes to remember. Callers need not be members.
 const MAX_PEERS: usize = 64;
@@ -24,21 +24,21 @@ struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
-    /// Where it has executed the same, and where something else. The second only narrows, and has the time when it was found.
+    /// The decrees in which the process agrees with this replica, and those in which it differs (narrowing only), with when that was found.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
 }
 
-/// A difference, and whose it is.
+/// A difference between members, and which side is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Difference {
     /// A majority agrees with this replica.
     Theirs(MemberId, Decrees),
-    /// No majority is known to agree or to disagree with it.
+    /// No majority is known to agree or to disagree with this replica.
     Undecided(MemberId, Decrees),
-    /// A majority agrees on something else.
+    /// A majority agrees on something other than this replica has.
     Own(Decrees),
-    /// The log has another digest. Each start finds that anew, so a better build needs no repair.
+    /// The state lacks a digest that the log has recorded. Each start checks that again, so a fixed build needs no repair.
     Refuted(AgreedDigest),
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Finding {
     pub(crate) difference: Difference,
     /// The first command that was answered differently, if that is known.
     pub(crate) first: Option<CommandPosition>,
-    /// The member that differs from a majority stops for it.
+    /// Whether a member that differs from a majority in this subject stops.
     pub(crate) stops: bool,
 }
 
@@ -120,7 +120,7 @@ impl Differences {
         sample: Vec<(Decree, u64)>,
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
-        // A member without checksums has stopped, and says so itself.
+        // A member without checksums has stopped for a difference, and reports that itself.
         if sample.is_empty() || self.peers.len() >= MAX_PEERS {
             return;
         }
@@ -128,7 +128,7 @@ impl Differences {
         self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
     }
 
-    /// The members have changed. An earlier release has left that out of its sample.
+    /// Drops samples after a change of the members, which an earlier release leaves out of its checksum. Known differences are kept.
     pub(crate) fn enter(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
@@ -138,12 +138,12 @@ impl Differences {
         Some(self.peers.get(&member)?.different?.0)
     }
 
-    /// The same for one process.
+    /// Like [`of`](Self::of), but only for one process of the member.
     pub(crate) fn of_process(&self, member: MemberId, incarnation: u64) -> Option<Decrees> {
         Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
     }
 
-    /// The longest history that a member has stated up to this decree, if the others do not contradict it.
+    /// The sample that includes this decree and reaches back furthest. Empty if there is none, or another such sample contradicts it.
     pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
@@ -155,10 +155,10 @@ impl Differences {
             .unwrap_or_default()
     }
 
-    /// Compares with the last samples of the others. This replica may have executed more since they have arrived.
+    /// Compares this replica's sums with the last samples of the others. It may have executed more since those samples arrived.
     pub(crate) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
         for peer in self.peers.values_mut() {
-            // A sample that begins inside the known decrees may miss the first difference.
+            // A sample that begins inside the known range of a difference may miss its first decree.
             let begins_before = |first| peer.sample.iter().any(|(at, _)| *at < first && own(*at).is_some());
             match (compare(&own, &peer.sample), &mut peer.different) {
                 (Some(Comparison::Same(first, last)), None) => {
@@ -176,7 +176,7 @@ impl Differences {
         }
     }
 
-    /// The gravest difference.
+    /// The most serious difference.
     pub(crate) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
         let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SILENCE;
         let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;

@@ -1,8 +1,8 @@
 //! What the members remember of each other's directories [V7-46].
 //!
-//! A directory cannot see that it is an old one: that its member has voted from another directory since, or that it is a copy from
-//! earlier. The others can. Each directory takes a higher generation when it gets the right to vote, and tells them how far its log
-//! reaches. They refuse a member that comes back with less, and tell it so. It then learns before it votes.
+//! A directory cannot tell that it is outdated: that its member has since voted from another directory, or that it is an old copy. The
+//! other members can. Each directory takes a higher generation when it gets the right to vote, and reports how far its log reaches. The
+//! others refuse a member that returns with a lower generation or a shorter log, and tell it why. It then catches up before it votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,23 +11,23 @@ use crate::format::{DirectoryRecord, MemberRecord};
 use crate::types::{Decree, DirectoryId, MemberId};
 use crate::wire::{Reminder, Standing};
 
-/// No history has so many decrees. The next generation must not overflow, whatever a peer says.
+/// An upper bound for generations, above any real decree. It keeps a peer's value from overflowing the next generation.
 const HIGHEST: u64 = 1 << 62;
 
 #[derive(Debug)]
 pub(crate) struct Generations {
-    /// That of this directory, and the most that another member remembers of this member.
+    /// This directory's generation, and the highest generation and decree that another member remembers of this member.
     own: u64,
     remembered: Option<(u64, Decree)>,
-    /// The newest decree that the directory knew of at the start, until it has got its right to vote back.
+    /// The newest decree that the directory knew of at the start. `u64::MAX` once it has lost or regained the right to vote.
     began_with: Decree,
     is_in_doubt: bool,
     /// The other members of the configuration, and what is known of them.
     peers: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, MemberRecord>,
-    /// The directories that have had those generations in this run.
+    /// For each member, the directory that has had its remembered generation in this run.
     directories: BTreeMap<MemberId, DirectoryId>,
-    /// What the identity file lacks: a generation, or only progress.
+    /// What still has to be written to the identity file: a new generation, or only the progress of a member.
     has_new_generation: bool,
     has_progress: bool,
 }
@@ -59,13 +59,13 @@ impl Generations {
         }
     }
 
-    /// Follows the engine into doubt and out of it. Returns whether the standing has changed.
+    /// Updates the standing when the engine loses or regains the right to vote. Returns whether the standing has changed.
     pub(crate) fn follow(&mut self, core: &impl Consensus) -> bool {
         if core.must_relearn() == self.is_in_doubt {
             return false;
         }
         (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Decree(u64::MAX));
-        // The newest decree is above the generations that nobody has named. A founder has no predecessor to outrank.
+        // The newest decree exceeds any earlier generation that no member has reported. A founder has no earlier generation to exceed.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
             self.own =
                 self.own.max(core.accepted().0).max(self.remembered.unwrap_or_default().0).min(HIGHEST) + 1;
@@ -73,7 +73,7 @@ impl Generations {
         true
     }
 
-    /// Takes what another member remembers. Returns whether it shows a loss that the directory does not know of.
+    /// Records what another member remembers of this member. Returns whether that reveals a loss that this directory did not know of.
     pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder) -> bool {
         let told = (reminder.generation, reminder.held);
         let is_news = self.remembered < Some(told);
@@ -87,23 +87,23 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// The generation and the decree that a directory of this member must have. A second directory needs the next generation,
-    /// unless the first is that of a founder, which may only have lost its identity file.
+    /// The generation and the decree that the caller's directory must have at least. A second directory of the same member needs the next
+    /// generation, unless the first has generation 0: that is a founder, which may only have lost its identity file.
     pub(crate) fn demand(&self, caller: &Caller) -> Option<(u64, Decree)> {
         let known = self.members.get(&caller.member)?;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
         Some((known.generation + u64::from(is_second && known.generation > 0), known.held))
     }
 
-    /// Whether the process has started on less than its member has had.
+    /// Whether the caller has started with a lower generation or a shorter log than is remembered of its member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(Standing::Sound { generation, began_with }) = caller.standing else { return false };
         self.members.get(&caller.member).is_some_and(|known| known.incarnation != caller.incarnation)
             && self.demand(caller) > Some((generation, began_with))
     }
 
-    /// Remembers a process that has passed the check at the address of its member, and a committed decree that its log holds. A copy of
-    /// its directory may run elsewhere, and must not outrank it.
+    /// Records the caller's generation, and a committed decree that its log holds. The caller must have passed the check at its member's
+    /// address: a copy of the directory that runs elsewhere must not raise these values.
     pub(crate) fn remember(&mut self, caller: &Caller, held: Decree) {
         let Some(Standing::Sound { generation, .. }) = caller.standing else { return };
         let Caller { member, incarnation, .. } = *caller;
@@ -119,12 +119,12 @@ impl Generations {
         }
     }
 
-    /// The member runs legacy or an early release, which do not keep the generation up.
+    /// Forgets a member that runs the legacy library or an early release, because those do not maintain the generation.
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.has_new_generation |= self.members.remove(&member).is_some();
     }
 
-    /// Whether the identity file lacks a generation or, if that `counts`, progress.
+    /// Whether the identity file lacks a new generation or, with `counts_progress`, the progress of a member.
     pub(crate) const fn is_unwritten(&self, counts_progress: bool) -> bool {
         self.has_new_generation || (self.has_progress && counts_progress)
     }

@@ -1,4 +1,4 @@
-//! The identity file of a running replica and all that changes it, and what the replica states about itself [V7-25].
+//! Maintains the identity file of a running replica, and the statement that the replica sends about itself [V7-25].
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use crate::start::Started;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Header, ListHash, Message, Statement};
 
-/// The progress of the other members is written at most this often. An older value is still true.
+/// The progress of the other members is written at most this often. An older value is still a valid lower bound.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write that has failed.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A write beside the loop.
+/// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
 struct Write {
-    /// What the agreement waits for.
+    /// The claim that the agreement on the set's identity needs to be durable.
     claim: Option<SetClaim>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct IdentityState {
     history: Arc<Mutex<History>>,
     /// The configuration in which the engine works.
     configuration: Configuration,
-    /// Whether the last announcement was that of a primary, and the checkpoint that it had.
+    /// At the last announcement: whether the replica was primary, and its current checkpoint.
     announced: (bool, Option<Decree>),
     /// The decree of the last checkpoint that the engine has ordered.
     saving: Option<Decree>,
@@ -50,7 +50,7 @@ pub(crate) struct IdentityState {
     pub(crate) is_urgent: bool,
     /// The setting `found_with_pipelining`.
     founds_with_pipelining: bool,
-    /// When the file is written next for the progress of the others, and for anything else.
+    /// The earliest time to write the progress of the other members, and the earliest time to retry a failed write.
     progress_at: Instant,
     retry_at: Instant,
 }
@@ -102,16 +102,16 @@ impl IdentityState {
         self.machine.deadline(view(core)).filter(|_| self.writing.is_none())
     }
 
-    /// Whether nothing ties the directory to a set: it is empty, or has lost its identity [V7-45].
+    /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
     pub(crate) fn is_adrift(&self, core: &impl Consensus) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
-        // What it has learned from a member without an identity does not show which set is its own.
+        // Entries learned from a member without an identity do not tie the directory to a set.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
         self.machine.settled().is_none()
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
-    /// Why a directory without an identity takes nothing from a set that has one [V7-45].
+    /// The reason for the operator why this directory, which has no identity, has not adopted the one that it has heard [V7-45].
     pub(crate) fn awaited(&self, core: &impl Consensus) -> Option<String> {
         let (member, _) = self.machine.doubts().filter(|_| core.role() != Role::Inactive)?;
         let has_other_list = core.waits_for() == Some(Wait::OtherMembers);
@@ -123,13 +123,13 @@ impl IdentityState {
         })
     }
 
-    /// An operator's word stands in for the majority that has to name the identity.
+    /// Adopts the identity that the directory has heard without waiting for a majority, because an operator has vouched.
     pub(crate) fn vouch(&mut self, now: Instant, core: &impl Consensus, actions: &mut Vec<Action>) {
         self.machine.doubts().into_iter().for_each(|(_, set)| self.adopt(now, set, core, actions));
         self.record.past.has_lost_identity = false;
     }
 
-    /// The directory belongs to this set before it takes its first record.
+    /// Makes the directory a part of this set. The identity file is written before the first record.
     pub(crate) fn adopt(
         &mut self,
         now: Instant,
@@ -144,7 +144,7 @@ impl IdentityState {
         actions.push(self.announce(core));
     }
 
-    /// Whether the directory may leave its set for the one that this message comes from, because a script has cleaned it [V7-55].
+    /// Whether the directory may leave its set for the sender's set, because a script has deleted its logs and checkpoints [V7-55].
     pub(crate) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
@@ -165,7 +165,7 @@ impl IdentityState {
         self.adopt(now, set, core, actions);
     }
 
-    /// What a member has announced when it was last heard, in this run or an earlier one. Silence says nothing [V7-56].
+    /// The features that a member announced last, in this run or an earlier one. A silent member keeps them [V7-56].
     pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);
@@ -188,7 +188,7 @@ impl IdentityState {
         self.record.past.resumes_pipelining
     }
 
-    /// Whether a directory in doubt may found a set, by its own past and by what its members have stated [V7-54].
+    /// Whether a directory in doubt may found a set, judged by its own past and by the statements of the listed members [V7-54].
     pub(crate) fn founding(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
@@ -202,7 +202,7 @@ impl IdentityState {
         match stated {
             Founding::ListsDiffer => stated,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            // Another founder may have begun before it could meet that history. With entries in the log, all must answer anyway.
+            // Another founder may have begun without seeing that history. If the log has entries, all members must answer anyway.
             Founding::Open | Founding::From(_)
                 if past.has_met_history && core.reached().0.ballot == Ballot::EMPTY =>
             {
@@ -212,7 +212,7 @@ impl IdentityState {
         }
     }
 
-    /// The configuration and the history, as they are now.
+    /// This replica's statement of its current configuration and history.
     pub(crate) fn statement(&self, core: &impl Consensus, history: &History) -> Statement {
         let (mut statement, past) = (Statement::default(), &self.record.past);
         statement.incarnation = self.machine.announcement().incarnation;
@@ -247,7 +247,7 @@ impl IdentityState {
         self.files.set_identity(self.record.clone());
     }
 
-    /// The file gets the hash of the history up to this decree before the checkpoint is published.
+    /// Adds the hash of the history up to this decree to the identity file, which is written before the checkpoint is published.
     pub(crate) fn prepare_save(&mut self, decree: Decree) {
         let is_unwritten = self.generations.is_unwritten(false);
         self.saving = Some(decree);
@@ -255,14 +255,14 @@ impl IdentityState {
         is_unwritten.then(|| self.generations.note_unwritten());
     }
 
-    /// Records and announces what a turn of the engine has changed. That precedes all votes of the turn.
+    /// Records and announces what a turn of the engine has changed, before any vote of that turn is logged or sent.
     pub(crate) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
         is_due.then(|| self.remember_releases());
         let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
         let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
         let has_founded = has_other_standing && is_sound && core.has_founded();
         has_founded.then(|| past.found(newest));
-        // A wrong list is not recorded, because the others refuse it.
+        // A wrong list of members is never recorded: the others refuse it, so the replica reaches none of these roles.
         let works = has_founded || matches!(core.role(), Role::Preparing | Role::Secondary | Role::Primary);
         let has_voted = is_sound
             && number == self.configuration.number
@@ -294,7 +294,7 @@ impl IdentityState {
         actions.extend(has_generation.then(|| self.ask(core)));
     }
 
-    /// The engine works in this configuration from here on.
+    /// Records that the engine has entered this configuration.
     pub(crate) fn enter(
         &mut self,
         core: &impl Consensus,
@@ -305,7 +305,7 @@ impl IdentityState {
         self.configuration = configuration.clone();
         self.machine.enter(configuration);
         self.generations.enter(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
-        // That closes or opens the way back to legacy, before the first vote in this configuration.
+        // Non-voting members rule out a return to the legacy library, so the file says so before the first vote of the configuration.
         let has_non_voting = nodes.iter().any(|node| !node.is_voting());
         if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
             self.write_first();
@@ -313,7 +313,7 @@ impl IdentityState {
         self.follow(core, true, actions);
     }
 
-    /// The replica has stopped for a difference in these decrees, in this run or an earlier one.
+    /// The subject and the decrees of the difference for which the replica has stopped, in this run or an earlier one.
     pub(crate) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
         Some((self.record.differs_in, self.record.differs?))
     }
@@ -324,7 +324,7 @@ impl IdentityState {
         self.write_first();
     }
 
-    /// The next step of the agreement, or a write for the other members.
+    /// The next step of the agreement on the set's identity, or a write of what this replica remembers of the other members.
     pub(crate) fn step(
         &mut self,
         now: Instant,
@@ -356,7 +356,7 @@ impl IdentityState {
         Action::Send(Destination::AllPeers, Message::StatusQuery(header))
     }
 
-    /// Handles the end of a write beside the loop.
+    /// Handles the end of a background write of the identity file.
     pub(crate) fn stored(&mut self, now: Instant, is_durable: bool) {
         let claim = self.writing.take().and_then(|write| write.claim);
         if !is_durable {

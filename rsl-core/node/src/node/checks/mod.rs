@@ -1,4 +1,4 @@
-//! Who this replica is, and whether another one counts as the member that it names (ADR 0023).
+//! The identity of this replica, and the check that a sender is the member that it claims to be (ADR 0023).
 
 pub(super) mod differences;
 mod generations;

@@ -1,7 +1,7 @@
 //! The check of each message before the engine gets it [V7-27].
 //!
-//! The receiver judges the sender by what that has stated on the connection: its set, address and list, then its history, then its
-//! directory. A sender that differs is not counted, whatever it thinks of itself, and is told why.
+//! The receiver judges the sender by its statements on the connection: first its set, address and list of members, then its history, then
+//! its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,26 +19,27 @@ use crate::wire::{
     Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement, StatusResponse,
 };
 
-/// A member repeats its refusal each second for as long as it holds.
+/// How long a received refusal counts. A member repeats its refusal each second while the reason lasts.
 const REFUSAL_LASTS: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    /// The connections on which a refusal has left in this second.
+    /// The connections on which a refusal was sent in this second.
     told: BTreeSet<ConnectionId>,
-    /// The members whose answers were dropped. The engine asks them again when they have passed.
+    /// The members whose answers were dropped. The engine asks such a member again once it passes the check.
     unheard: BTreeSet<MemberId>,
     /// When a member has last said that it knows this member id at another address.
     elsewhere_at: Option<Instant>,
 }
 
 impl Refusals {
-    /// Each refusal may be sent once more.
+    /// Allows one more refusal on each connection.
     pub(crate) fn forget_told(&mut self) {
         self.told.clear();
     }
 
-    /// A duplicate invites nobody: an empty member would take its list, and so its address for that of the member [V7-27].
+    /// Whether to drop an outgoing invitation, because this replica is a duplicate of a member that runs elsewhere. An empty member would
+    /// adopt the duplicate's list, and with it the wrong address [V7-27].
     pub(crate) fn withholds(&self, now: Instant, message: &Message) -> bool {
         self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LASTS && message.kind() == Kind::Join)
     }
@@ -49,11 +50,11 @@ impl Refusals {
 struct Arrival<'a> {
     from: Origin,
     member: MemberId,
-    /// `None` if the sender states nothing, like legacy.
+    /// `None` if the sender states nothing about itself, like a legacy member.
     caller: Option<Caller>,
-    /// It runs at the address of that member.
+    /// The sender runs at the address of `member`.
     is_there: bool,
-    /// It is in the same set, and is there if it is a member. A replica that has missed a change does not know all who call it.
+    /// The sender is a peer at its address, or an unlisted replica of this set: this replica may have missed a change of the members.
     is_of_set: bool,
     statement: Option<&'a Statement>,
 }
@@ -74,7 +75,7 @@ impl Member {
         let machine = &mut identity.machine;
         machine.set_adrift(is_adrift);
         let mut passed = machine.check(now, view(&cx.core), &from, &message, announcement);
-        // A store would still have the state of the former set.
+        // A directory with a state on disk never changes its set, because its store would keep the state of the former set.
         if passed == Err(Refusal::OtherSet)
             && let Some(set) = machine.caller(&from, member).and_then(|caller| caller.settled)
             && identity.may_leave_for(&from, &message)
@@ -96,10 +97,11 @@ impl Member {
         let is_of_set = if machine.is_peer(member) { is_there } else { has_set() };
         let arrival = Arrival { from, member, caller, is_there, is_of_set, statement };
         if let Err(refusal) = passed {
-            // The engine counts no replica that it does not list, but a founder has to know that one calls.
+            // The engine counts no unlisted replica, but a founder has to know that such a replica is calling.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
             self.refuse(cx, &arrival, &message, refusal, actions);
-            // A numbered question has no name. By the answer another set sees whom it has asked, but a duplicate would get its vote.
+            // A question without a member id is answered, so that another set sees whom it has asked. A duplicate gets only a plain status,
+            // because the answer to a numbered question would count as a vote.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
                 cx.events.push(Event::Message { from, message });
@@ -133,7 +135,7 @@ impl Member {
         }
     }
 
-    /// Whatever else is wrong with a member, its connection delivers.
+    /// Records an answer. Even a message that a later check refuses shows that the member's connection delivers.
     fn note_answer(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -158,7 +160,7 @@ impl Member {
         }
     }
 
-    /// A directory that is adrift takes nothing from a set that could become a record, until it belongs to that set [V7-45].
+    /// Whether a directory without a set may process this message. It adopts the sender's set before it accepts any record [V7-45].
     fn may_take_from(
         &mut self,
         cx: &Context<impl Consensus>,
@@ -174,7 +176,7 @@ impl Member {
             *cx.state.set_identity.lock() = Some(set);
             return true;
         }
-        // The engine only asks for an invitation to a later configuration.
+        // These messages cause no record. At a later configuration, the engine only asks for an invitation.
         let is_later = message.header().configuration > cx.core.reached().1 && message.kind() != Kind::Join;
         is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
     }
@@ -193,7 +195,7 @@ impl Member {
         let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-            // Only the growth of these sums counts. They must not begin with 0, like a hash that can be continued.
+            // Only differences of these sums count. The offset keeps them from beginning with 0, which marks a resumable hash.
             None => history
                 .since_change(checksums)
                 .into_iter()
@@ -214,20 +216,20 @@ impl Member {
         }
     }
 
-    /// Checks the history and the directory of a sender that is the member which it names, and remembers the decree that it has
-    /// said to hold [V7-46].
+    /// Checks the history and the directory of a sender that has passed the identity check. Remembers `held`, the decree that the sender
+    /// has reported as durable [V7-46].
     fn check_past(
         &mut self,
         cx: &Context<impl Consensus>,
         arrival: &Arrival<'_>,
         held: Option<Decree>,
     ) -> Result<(), Refusal> {
-        // A replica that has stopped for a difference judges nobody.
+        // A replica that has stopped for a difference refuses no other member.
         if cx.state.differs() {
             return Ok(());
         }
         let identity = &mut self.identity;
-        // Until a connection has stated its process, its messages count as those of the member's last one, which may have ended.
+        // Until a connection has named its process, its messages are attributed to the member's last process, which may have ended.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.standing.is_some()) else {
@@ -263,7 +265,7 @@ impl Member {
             self.refusals.unheard.insert(member);
         }
         match refusal {
-            // Without its identity it takes no refusal from members that it does not list. An invitation gives it that.
+            // A sender without an identity ignores refusals from members that it does not list. An invitation gives it the identity.
             Refusal::OldDirectory if kind == Kind::JoinRequest => {
                 cx.events.push(Event::Message { from, message: message.clone() })
             }
@@ -276,7 +278,7 @@ impl Member {
         }
     }
 
-    /// Sends the result of the check to a sender that knows such messages.
+    /// Sends the result of the check, if the sender's release knows reminders.
     fn remind(
         &self,
         cx: &Context<impl Consensus>,
@@ -307,7 +309,7 @@ impl Member {
         }
     }
 
-    /// Takes a message that is for the node alone.
+    /// Handles a message that is meant for the node, and that the engine never sees.
     fn take_parcel(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -329,7 +331,7 @@ impl Member {
             if let Some(caller) =
                 arrival.caller.as_mut().filter(is_sender).filter(|_| summary.held > Decree::ZERO)
             {
-                // Secondaries seldom ask each other, so the last status message may be from before the set began.
+                // Secondaries seldom query each other, so the caller's standing may date from before the set began.
                 if caller.standing == Some(Standing::InDoubt) {
                     caller.standing = Some(Standing::Sound {
                         generation: summary.generation,
@@ -358,7 +360,7 @@ impl Member {
         }
     }
 
-    /// Takes the result of another member's check of this replica.
+    /// Handles the result of another member's check of this replica.
     fn take_reminder(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -375,10 +377,10 @@ impl Member {
         if reminder.refusal == Some(Refusal::Elsewhere) {
             self.refusals.elsewhere_at = Some(now);
         }
-        // What a member remembers from another history says nothing about this one, unless this one has missed a change.
+        // A member with another history cannot show that this directory is old, unless it is in a later configuration.
         let is_apart = self.summaries.differences.of(member).is_some() && theirs <= cx.core.reached().1;
         if !is_apart && identity.generations.is_outdated_by(reminder) {
-            // A replica in doubt says why it waits.
+            // A replica that is already in doubt reports why it waits, so it needs no alert.
             if !cx.core.must_relearn() {
                 cx.reports.tell_outdated(now, member);
             }
@@ -399,7 +401,7 @@ impl Member {
     ) {
         let (Arrival { from, member, .. }, identity) = (*arrival, &self.identity);
         if from.direction == Direction::Outbound && !identity.machine.has_checked(&from) {
-            // The answer to the greeting is missing, so nothing says who this is.
+            // The peer has not answered the greeting, so it is unchecked. Drop the message, and ask for its status.
             let is_first = cx.members.contains(member) && self.refusals.unheard.insert(member);
             return actions.extend(is_first.then(|| probe(&cx.core, member)));
         } else if from.direction == Direction::Outbound && self.refusals.unheard.remove(&member) {
@@ -422,7 +424,7 @@ impl Member {
         cx.events.push(Event::Message { from, message });
     }
 
-    /// Has the engine answer a plain status query, without a name that it could take for a member's.
+    /// Has the engine answer a plain status query. The sender's id is removed, so that the engine does not take it for a member.
     fn answer_only(&mut self, cx: &mut Context<impl Consensus>, from: Origin, message: &Message) {
         if message.kind() == Kind::StatusQuery {
             let message = Message::StatusQuery(Header { member: MemberId::EMPTY, ..*message.header() });

@@ -1,4 +1,4 @@
-//! The summaries with which a member repeats its statement, and what follows from the histories that the members state.
+//! Sends the summaries in which a member repeats its statement, and compares the histories that the members state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,19 +17,19 @@ use crate::wire::{Named, Summary};
 
 /// A summary is repeated after this time although nothing has changed, because it may have been lost.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// Longer lists and addresses are no summaries of this release.
+/// Limits for a received summary. This release sends no longer list of checksums, and no longer client address.
 pub(crate) const MAX_CHECKSUMS: usize = 256;
 const MAX_CLIENT_ADDRESS: usize = 4096;
 
 /// The last summary for one member.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
-    /// The process that it was for.
+    /// The process that the summary was sent to.
     incarnation: u64,
-    /// The last committed decree and the held one.
+    /// The last committed decree, and the decree that the summary named as durable.
     decrees: (Decree, Decree),
     at: Instant,
-    /// Since when that process has sent none itself.
+    /// Since when that process has sent no summary itself.
     silent_since: Instant,
 }
 
@@ -37,15 +37,15 @@ struct Sent {
 pub(crate) struct Summaries {
     /// A member has answered, perhaps from a new process.
     pub(crate) has_answer: bool,
-    /// A chosen decree that the log holds durably.
+    /// A committed decree that the log holds durably.
     pub(crate) held: Decree,
     sent: BTreeMap<MemberId, Sent>,
     /// The members whose last summary has said that they may vote.
     pub(crate) sound: BTreeSet<MemberId>,
     pub(crate) differences: Differences,
-    /// A member that works with a majority of a later configuration has committed something else in these decrees.
+    /// The decrees in which this replica differs from the primary or a secondary of a later configuration.
     pub(crate) refuted: Option<Decrees>,
-    /// The gravest difference in each subject, also those of the service.
+    /// The most serious difference in each subject, including the answers and the state of a `Replicated`.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -64,7 +64,7 @@ impl Summaries {
         self.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
     }
 
-    /// Whether that is a difference in the requests.
+    /// Whether [`difference`](Self::difference) has a finding about the committed requests.
     pub(crate) fn has_other_history(&self) -> bool {
         self.findings.iter().any(|finding| finding.subject == Subject::Requests && finding.is_unready())
     }
@@ -72,7 +72,7 @@ impl Summaries {
     pub(crate) fn take(&mut self, cx: &mut Context<impl Consensus>, member: MemberId, summary: Summary) {
         let (own, mut addresses) = (cx.settings.engine.member, cx.state.client_addresses.lock());
         addresses.retain(|known, _| *known != member && (*known == own || cx.members.contains(*known)));
-        // A copy, because the address would keep the whole receive buffer.
+        // The address is copied, because a slice would keep the whole receive buffer alive.
         let address = summary.client_address.filter(|address| address.len() <= MAX_CLIENT_ADDRESS);
         addresses.extend(address.map(|address| (member, address.to_vec().into())));
         drop(addresses);
@@ -96,8 +96,8 @@ impl Summaries {
         }
     }
 
-    /// Sends a summary to each process that has had none. A periodic turn also sends one to all others for which there is news, and
-    /// probes the members that have not answered lately on an open connection.
+    /// Sends a summary to each process that has not had one. A periodic turn also sends one to each other process for which there is news,
+    /// and probes the members that have not answered lately on an open connection.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -144,7 +144,7 @@ impl Summaries {
         }
     }
 
-    /// Adds the comparison of the histories to the `findings` of the service, says what differs, and stops a replica that differs from a majority.
+    /// Adds differences in the histories to the service's `findings`, reports all, and stops this replica if it differs from a majority.
     pub(crate) fn judge(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -163,7 +163,7 @@ impl Summaries {
             _ => None,
         };
         if let Some((subject, decrees)) = identity.differs() {
-            // The answers still show where it began.
+            // A stopped replica keeps only findings about the answers, because they show the first command that differs.
             findings.retain(|finding| {
                 finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
             });

@@ -1,4 +1,4 @@
-//! The appends on their way to the disk, and the messages that wait for them.
+//! The appends that are not durable yet, and the messages that wait for them.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ pub(crate) struct Appends {
     durable: AppendSeq,
     /// Batches with votes that may not be durable yet: the last append and the lowest decree of each.
     unlogged: VecDeque<(AppendSeq, Decree)>,
-    /// The newest contents for the progress file, and the append that they wait for, if they do.
+    /// The newest contents for the progress file, and the append that must be durable before they are written, if any.
     note: Option<(format::Progress, Option<AppendSeq>)>,
     pub(crate) outbox: Outbox,
 }
@@ -31,8 +31,8 @@ impl Appends {
         self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
     }
 
-    /// What the batch of this turn writes to the progress file. A new log file or configuration is noted before its first record is
-    /// acknowledged. A mere advance gets a batch of its own after that, so that no acknowledgement waits for it [HARD-398].
+    /// Returns what this turn's batch writes to the progress file. A new log file or configuration is written before its first record is
+    /// acknowledged. Mere progress gets a later batch of its own, so that no acknowledgement waits for it [HARD-398].
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();
@@ -55,7 +55,7 @@ impl Appends {
         }
     }
 
-    /// Notes that the log is durable up to `through`, and returns the messages that may leave now. `None` if that was known.
+    /// Records that the log is durable up to `through`, and returns the messages that waited for that. `None` if it was known already.
     pub(crate) fn written(
         &mut self,
         through: AppendSeq,

@@ -5,11 +5,11 @@
 //! waits briefly for these clients. Without that wait half of them would always miss the vote, and every request
 //! would wait for two votes. If the clients do not return within the time of a vote, the wait is soon skipped.
 //!
-//! Where several votes may be in flight, requests that arrive during a vote need not wait for its end. That helps if the vote
-//! mostly waits for the network. If it mostly waits for the disk, the next one would only wait there too, and more votes cost
-//! more writes, unless they are long.
+//! With several votes in flight, requests that arrive during a vote need not wait for its end. That helps if a vote mostly waits for the
+//! network. If a vote mostly waits for the disk, the next vote would only queue there too, and more votes cost more writes. Only long votes
+//! overlap then.
 //!
-//! A secondary batches the requests that it forwards in the same way. Its "vote" lasts until they have passed.
+//! A secondary batches the requests that it forwards in the same way. Its "vote" lasts until they are committed.
 
 mod pace;
 
@@ -33,19 +33,19 @@ const LONGEST_WAIT: Duration = Duration::from_millis(50);
 /// The maximum number of consecutive votes after which the wait is skipped.
 const LONGEST_REST: u32 = 1024;
 
-/// A vote of so many bytes takes most of its time for them. Waiting for more saves little, and leaves disk or processors idle.
+/// A vote of this many bytes spends most of its time on them. A larger batch would save little, and leave disk or processors idle.
 const FULL_VOTE: usize = 512 * 1024;
 
 /// The state for the loop of one replica.
 #[derive(Debug)]
 pub(crate) struct BatchDelay {
     phase: Phase,
-    /// The role in which that phase has begun.
+    /// The replica's role when the phase began.
     role: Role,
-    /// The number of requests in the current or last vote, and when they have left.
+    /// The number of requests in the current or last vote, and when they were passed to the engine.
     sent: usize,
     sent_at: Instant,
-    /// So many requests wait neither for the present vote nor for further clients.
+    /// Once this many requests wait, they wait neither for the current vote nor for further clients.
     full: usize,
     /// The duration of the last vote.
     vote: Duration,
@@ -56,9 +56,9 @@ pub(crate) struct BatchDelay {
     /// Several votes may be in flight.
     is_pipelining: bool,
     pace: Pace,
-    /// When requests that wait may leave during the present vote.
+    /// When the waiting requests may go to the engine although the current vote has not ended.
     leaves_at: Option<Instant>,
-    /// How many of the last votes began during another one, at most 8.
+    /// A score of recent overlaps, at most 8: a vote that begins during another adds 2, and the end of a vote subtracts 1.
     overlaps: u8,
 }
 
@@ -140,7 +140,7 @@ impl BatchDelay {
         taken
     }
 
-    /// Whether the waiting requests leave during the present vote. If not, the one that can change that wakes the loop.
+    /// Whether the waiting requests go to the engine during the current vote. If not, has the request that changes that wake the loop.
     fn begins_early(&mut self, now: Instant, admission: &Admission) -> bool {
         self.leaves_at = None;
         let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
@@ -150,14 +150,14 @@ impl BatchDelay {
         if waiting > 0 && now >= next_at {
             return true;
         }
-        // Timers count whole milliseconds. Requests wake the loop more exactly, but not each one has to.
+        // Timers count whole milliseconds, so arriving requests wake the loop more exactly. Only some of them need to.
         if admission.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
         false
     }
 
-    /// How many requests like these are worth a vote that does not wait.
+    /// How many requests of the size of `taken` fill a vote, so that it begins without waiting.
     fn full_after(&self, taken: &Taken) -> usize {
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
@@ -204,7 +204,7 @@ impl BatchDelay {
         }
     }
 
-    /// Reports that requests which this replica has forwarded have passed, or were given back.
+    /// Reports that the requests which this replica has forwarded are committed, or were returned.
     pub(crate) fn forwards_ended(&mut self, now: Instant, admission: &Admission) {
         if self.role == Role::Secondary && matches!(self.phase, Phase::Voting { .. }) {
             self.await_clients(now, now.since(self.sent_at), admission);
@@ -219,12 +219,12 @@ impl BatchDelay {
         }
     }
 
-    /// Decides how long the next vote waits for the clients of the last one, which has taken this long.
+    /// Decides how long the next vote waits for the clients of the last vote, whose duration was `vote`.
     fn await_clients(&mut self, now: Instant, vote: Duration, admission: &Admission) {
         self.vote = vote;
         self.overlaps = self.overlaps.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {
-            // The pace decides about the next vote, whenever earlier ones end.
+            // While votes overlap, `Pace` decides when the next vote begins, regardless of when earlier votes end.
             if self.begins_early(now, admission) {
                 self.leaves_at = Some(now);
             }

@@ -1,6 +1,6 @@
-//! What the directory says about itself in its small files [HARD-395].
+//! Marks: changes of the small files in which a member directory records its own state [HARD-395].
 //!
-//! The loop waits for no file. A change goes to the writer of the log, before the records of its turn, and the messages wait for it.
+//! The loop waits for no file. The log's writer writes a mark before the records of its turn, and messages wait until the mark is durable.
 
 use std::{io, mem};
 
@@ -10,15 +10,15 @@ use crate::format::Repairs;
 use crate::node::Action;
 use crate::types::Position;
 
-/// While a disk hangs, so many actions wait at most. Further messages are dropped, as the network may do.
+/// The maximum number of actions that wait while a disk hangs. Further messages are dropped, as the network might drop them.
 const MAX_HELD: usize = 1024;
 
-/// A change of what the directory says.
+/// A change of one of the directory's small files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// The operator's word is used up. It must not count for a later loss.
+    /// Removes the mark of `rsl vouch`, which has been used and must not cover a later loss.
     ForgetVouch,
-    /// The directory lacks its history up to this position, or lacks nothing.
+    /// The directory lacks its history up to this position. `None`: it lacks nothing.
     Returning(Option<Position>),
     /// The directory has none of its history, and joins another set.
     ForgetHistory,
@@ -26,14 +26,14 @@ pub enum Mark {
     Relearned,
     /// The identity file has new contents, on which the next actions depend.
     Identity,
-    /// Files were deleted, so the small ones may be missing too.
+    /// Writes the small files again, because they may have been deleted with other files.
     Renew,
     /// The repairs file has these contents.
     Repairs(Repairs),
 }
 
 impl Mark {
-    /// Makes it durable. The replica has to stop if that fails.
+    /// Makes the mark durable. The replica has to stop if that fails.
     pub(crate) fn write(self, files: &Files) -> io::Result<()> {
         let directory = files.directory();
         match self {
@@ -45,7 +45,7 @@ impl Mark {
             Mark::Identity => files.write_identity(),
             Mark::Repairs(repairs) => directory.write_repairs(&repairs),
             Mark::Renew => {
-                // Nothing waits for them, and the replica has to live until it has saved its state.
+                // A failure is ignored: nothing depends on these files, and the replica must run until it has saved its state.
                 if let Err(error) = directory.renew_marks().and_then(|()| files.write_identity()) {
                     tracing::debug!(%error, "the small files cannot be written again");
                 }
@@ -55,12 +55,12 @@ impl Mark {
     }
 }
 
-/// What the directory contains, and what is on its way there.
+/// The marks that the directory has, and those that are not durable yet.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     return_mark: Option<Position>,
     pub(crate) is_vouched: bool,
-    /// An operator's word has been used up since the last look at the files began, so that look may still have seen it.
+    /// The mark of `rsl vouch` was used after the last check of the files began, so that check may still report it.
     pub(crate) has_used_word: bool,
     has_relearned: bool,
     /// The marks for the next batch, and the number of those that are not durable yet.
@@ -95,7 +95,7 @@ impl Marks {
         self.unwritten -= count;
     }
 
-    /// Keeps the actions back that have to wait for a mark, or puts them first when all marks are durable.
+    /// Holds back the actions that have to wait for a mark. Once all marks are durable, puts the held actions first.
     pub(crate) fn hold(&mut self, actions: &mut Vec<Action>) {
         if self.unwritten > 0 {
             for action in actions.extract_if(.., |action| action.follows_marks()) {
@@ -110,7 +110,7 @@ impl Marks {
         }
     }
 
-    /// Has the directory say what the engine knows. This must happen before the replica writes what it learns, and before it votes.
+    /// Orders the marks that record the engine's standing. They must be written before any learned record, and before the replica votes.
     pub(crate) fn update(&mut self, core: &impl Consensus) {
         let mark = core.return_mark();
         let has_ended = mark.is_none() && self.return_mark.is_some();

@@ -1,4 +1,4 @@
-//! What is on its way to the disk, what waits for it, and when requests leave for the engine.
+//! The writes that are not durable yet, the messages that wait for them, and when requests go to the engine.
 
 mod appends;
 mod batch_delay;

@@ -1,8 +1,8 @@
-//! Whether the connections to the peers deliver. That TCP takes bytes does not show it: a proxy may have lost its other half.
+//! Checks that the connections to the peers deliver. A successful TCP write does not prove that: a proxy may have lost its other side.
 //!
-//! Only an answer on the same connection does. A question that gets none is followed by a status query, which every member answers at
-//! once. If that gets none either and no bytes move, the connection is replaced. After each connection that has ended, the engine sends
-//! again what is not answered.
+//! Only an answer on the same connection proves it. After an unanswered question the replica sends a status query, which every member
+//! answers at once. If that query gets no answer either and no bytes move, the replica replaces the connection. Whenever a connection has
+//! ended, the engine resends its unanswered messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::node::duties::Turn;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Announcement, Header, Kind, Message, Named};
 
-/// The shortest time for which a connection may be silent. One or two lost packets are no reason to replace it.
+/// The minimum time that a connection must be silent before it is replaced. One or two lost packets must not cause that.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
-/// The pause before the second repetition to a peer that answers nothing. Each further one is twice as long.
+/// The pause before the second resend to a peer that answers nothing. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// The time between two receipts for a long message.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(100);
-/// A peer that sends no receipts may be this slow, in microseconds for a byte: 1 Mbit/s.
+/// The slowest rate that is assumed for a peer that sends no receipts, in microseconds per byte: 1 Mbit/s.
 const SLOWEST_BYTE: u64 = 8;
 
 /// What has to be done about one connection.
@@ -32,7 +32,7 @@ pub(crate) enum Remedy {
     SendAgain,
 }
 
-/// Questions without an answer.
+/// The wait for an answer on one connection.
 #[derive(Clone, Copy, Debug)]
 struct Silence {
     until: Instant,
@@ -43,7 +43,7 @@ struct Silence {
 struct Link {
     /// What the peer has announced in its last answer.
     announcement: Option<Announcement>,
-    /// When the present connection has last brought an answer, if it has brought that to the greeting.
+    /// When the last answer arrived on the current connection. `None` until the peer has answered the greeting.
     answered_at: Option<Instant>,
     silence: Option<Silence>,
     /// When the engine is told that the connection has ended, and the pause before it is told the next time.
@@ -65,9 +65,9 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct Links {
     links: BTreeMap<MemberId, Link>,
-    /// The time for a question, and again for the probe.
+    /// How long a question may go unanswered, and then how long the probe may.
     patience: Duration,
-    /// No link is due before.
+    /// No link has a deadline before this time.
     due_at: Option<Instant>,
     /// The peers with which a long message has advanced since the last turn.
     moving: Vec<MemberId>,
@@ -125,7 +125,7 @@ impl Links {
         }
     }
 
-    /// A member closes the connection at a packet above its limit, so the smallest limit counts for all.
+    /// Limits votes to the smallest size that any member accepts, because a member closes the connection at a longer packet.
     pub(crate) fn agree_on_limit(&self, cx: &mut Context<impl Consensus>, now: Instant) {
         let own = cx.settings.engine.max_vote_len;
         for (limit, member) in self.limits().filter(|(limit, _)| *limit != own) {
@@ -137,20 +137,20 @@ impl Links {
         }
     }
 
-    /// Like [`moved`](Self::moved), and the member gets a receipt.
+    /// Like [`moved`](Self::moved), but also schedules a receipt for the member.
     pub(crate) fn note_traffic(&mut self, now: Instant, member: MemberId) {
         self.moved(now, member);
         self.moving.push(member);
     }
 
-    /// The longest vote that each peer takes, as far as it has said that.
+    /// The longest vote that each peer accepts, if the peer has announced a limit.
     pub(crate) fn limits(&self) -> impl Iterator<Item = (u64, MemberId)> {
         self.links
             .iter()
             .filter_map(|(member, link)| Some((link.announcement?.max_vote_len?.get().into(), *member)))
     }
 
-    /// A message leaves on the connections that this replica has opened.
+    /// Starts the wait for an answer, if `message` is a question on connections that this replica has opened.
     pub(crate) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
         let peers = match to {
             Destination::Connection(_) => return,
@@ -170,17 +170,17 @@ impl Links {
         self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
     }
 
-    /// A probe leaves on the connection to this member.
+    /// Starts the wait for the answer to a probe of this member.
     pub(crate) fn expect_answer(&mut self, now: Instant, member: MemberId) {
         let until = now + self.patience;
-        // The answer to a greeting may be refused or unreadable, which another connection would not change.
+        // A peer that has never answered the greeting may be refused or unreadable, and a new connection would not change that.
         if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
             link.silence.get_or_insert(Silence { until, is_probed: false });
             self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
         }
     }
 
-    /// An answer has arrived on the connection to this member. Returns whether it announces another limit than before.
+    /// Records an answer on the connection to this member. Returns whether the answer announces a new limit for votes.
     pub(crate) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
         (link.silence, link.pause) = (None, Duration::ZERO);
@@ -193,8 +193,8 @@ impl Links {
         limit(link) != before
     }
 
-    /// Whether it is unknown that the connection to this member delivers. Summaries are no questions, so between secondaries nothing
-    /// else would show that it has stopped. Legacy members get no summaries, and log each question.
+    /// Whether the connection to this member needs a probe. Secondaries send each other only summaries, which nobody answers, so nothing
+    /// else would reveal a dead connection. Legacy members get no summaries and log each query, so they are not probed periodically.
     pub(crate) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
         let is_stale = |at| now.since(at) >= REPEAT_INTERVAL && self.summarized_process(member).is_some();
         self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
@@ -216,21 +216,21 @@ impl Links {
         self.process(member).is_some() && self.summarized_process(member).is_none()
     }
 
-    /// A long message to or from this member has advanced, and an answer may be queued after it.
+    /// Extends the wait for an answer, which may be queued behind a long message that is still moving to or from this member.
     pub(crate) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
             *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
         }
     }
 
-    /// Whether a receipt for a long message is due. Behind packets that wait it would come too late.
+    /// Whether a receipt for a long message is due. None is sent while packets are queued, because it would arrive too late.
     pub(crate) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
         let link =
             self.links.get_mut(&peer.member).filter(|link| link.has_receipts() && link.receipt_at <= now);
         link.filter(|_| peer.unsent == 0).map(|link| link.receipt_at = now + RECEIPT_INTERVAL).is_some()
     }
 
-    /// The connection to this member has ended. A peer that closes each new one must not get a long message over and over.
+    /// Schedules the resend after a connection has ended. The backoff spares a peer that closes every connection the same long message.
     pub(crate) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
         (link.silence, link.answered_at) = (None, None);
@@ -241,8 +241,8 @@ impl Links {
         self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
     }
 
-    /// What is due. A connection that is not open, or takes no more bytes, is left to the timeouts of sending: a probe would
-    /// only be queued after the other packets.
+    /// Returns the remedies that are due. A connection that is closed or has unsent packets is left to the send timeout, because a probe
+    /// would only be queued after those packets.
     pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {
@@ -274,7 +274,7 @@ pub(crate) fn probe(core: &impl Consensus, member: MemberId) -> Action {
     Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(core.version())))
 }
 
-/// Whether the sender waits for something in return. The others would make an idle set probe all the time.
+/// Whether the sender expects an answer. If the listed kinds counted as questions, an idle set would probe all the time.
 const fn is_question(kind: Kind) -> bool {
     !matches!(
         kind,

@@ -12,10 +12,10 @@ const FOUNDING: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct PipeliningSwitch {
-    /// The setting says so, or the set was founded so.
+    /// The setting `pipelining` is on, or the set was founded with pipelining.
     is_wanted: bool,
     is_wanted_by_founders: bool,
-    /// Until then, pipelining belongs to the founding of the set.
+    /// Until this time, beginning to pipeline counts as a part of founding the set.
     founds_until: Instant,
 }
 
@@ -31,7 +31,7 @@ impl PipeliningSwitch {
     /// Whether a primary may begin in this turn: the operator wants that, and all other members are connected and know version 7.
     /// A new set does not wait for its last founder. `None` if there is nothing to decide.
     ///
-    /// It is decided in every role, because a replica proposes its first vote in the turn in which it becomes primary.
+    /// The decision is made in every role, because a replica proposes its first vote in the turn in which it becomes primary.
     pub(crate) fn may_begin(
         &mut self,
         now: Instant,
@@ -39,7 +39,7 @@ impl PipeliningSwitch {
         identity: &IdentityState,
         environment: &dyn Environment,
     ) -> Option<bool> {
-        // Each configuration begins anew.
+        // Each configuration begins without pipelining, so a set that was founded with it has to resume it.
         self.is_wanted |= identity.resumes_pipelining() && self.is_wanted_by_founders;
         if core.is_pipelining() || !(self.is_wanted || self.is_wanted_by_founders) {
             return None;
@@ -48,7 +48,7 @@ impl PipeliningSwitch {
         if is_new && core.role() == Role::Primary {
             self.founds_until = now + FOUNDING;
         }
-        // Later a legacy founder has been replaced, and its operator may want to go back.
+        // After the founding, only the setting counts: an operator who has swapped a legacy founder may want to swap it back.
         let is_wanted = self.is_wanted || now < self.founds_until;
         Some(
             (is_new && !environment.has_legacy_peers())

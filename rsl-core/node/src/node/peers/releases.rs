@@ -1,7 +1,7 @@
-//! Tells the operator about members that the set leaves behind, because it uses something that their library does not know.
+//! Warns the operator about stranded members: those that cannot follow the set, because their library lacks a feature that the set uses.
 //!
-//! A running set checks its members before it takes up such a thing. Founders cannot, because a majority of them begins without the
-//! others. A stranded legacy member says nothing useful itself.
+//! A running set checks its members before it enables such a feature. Founders cannot, because a majority of them begins without the
+//! others. A stranded legacy member logs nothing useful itself.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::wire::Announcement;
 /// How long after the first election the set counts as being founded. Version 7 begins a few votes after it.
 const FOUNDING: Duration = Duration::from_secs(10);
 
-/// Something that a set can use from its founding, and that legacy cannot follow.
+/// A feature that a set can use from its founding, and that the legacy library lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     Pipelining,
@@ -36,12 +36,12 @@ impl Obstacle {
         used.into_iter().filter_map(|(obstacle, is_used)| is_used.then_some(obstacle)).collect()
     }
 
-    /// Whether a member that announces these features is hindered.
+    /// Whether this obstacle strands a member that announces these features.
     const fn hinders(self, features: u64) -> bool {
         match self {
             Obstacle::Pipelining => features & Announcement::LINKS == 0,
             Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
-            // These have no feature of their own, so only legacy is known to lack them.
+            // These obstacles have no feature bit, so only the legacy library is known to lack them.
             Obstacle::Ipv6 | Obstacle::StateOnDisk => features == 0,
         }
     }
@@ -62,7 +62,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// How far this run has seen the founding of its set.
+/// Whether this run has witnessed the founding of its set, and whether that is over.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Founding {
     #[default]
@@ -72,7 +72,7 @@ pub(crate) enum Founding {
 }
 
 impl Founding {
-    /// Warns once if the set is founded without a member that it would strand.
+    /// Warns once if the set is founded without a member that would be stranded if it ran the legacy library.
     pub(crate) fn watch(&mut self, cx: &Context<impl Consensus>, identity: &IdentityState, now: Instant) {
         match *self {
             Founding::NotSeen if cx.core.passed() > Decree::ZERO => *self = Founding::Over,

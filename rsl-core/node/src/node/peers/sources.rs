@@ -1,5 +1,4 @@
-//! The members from which a checkpoint or a state may be copied, which checkpoint is worth it [XFER-26], and what
-//! this replica offers as a source.
+//! The members from which a checkpoint or a state may be copied, and which of their checkpoints are new enough [XFER-26].
 
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
@@ -11,11 +10,11 @@ use crate::storage::OpenMode;
 use crate::types::{Ballot, Decree, MemberId, Node, ProtocolVersion};
 use crate::wire::{Announcement, Header, Join, LogRange, Message};
 
-/// So many inviters are remembered.
+/// The maximum number of inviters that are remembered.
 const MAX_INVITERS: usize = 16;
 
-/// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, only those
-/// that have left may have a state. They invite the new members until these have chosen something.
+/// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, the removed members
+/// may be the only ones with a state. They keep inviting the new members until those have committed an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Inviters(VecDeque<SocketAddrV4>);
 
@@ -28,7 +27,7 @@ impl Inviters {
         announcement: &Announcement,
     ) {
         let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
-        // Without an identity it knows a member of its checkpoint as it knows a peer: by id and address.
+        // Without a set identity, this replica recognizes a member of its checkpoint like a peer: by id and address.
         let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
         let own = *state.set_identity.lock();
         let is_of_this_set = match own {
@@ -41,13 +40,13 @@ impl Inviters {
         }
     }
 
-    /// Each is asked once for an invitation, because its address may belong to another set later.
+    /// Removes and returns the inviters. Each invitation allows one request, because another set may take over the address later.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
         self.0.drain(..)
     }
 }
 
-/// The possible sources of a checkpoint that the application has asked for, and what it must satisfy.
+/// The possible sources of a checkpoint that the application has asked for, and the conditions for that checkpoint.
 #[derive(Debug)]
 pub struct Sources {
     /// The learn ports of the peers.
@@ -66,7 +65,7 @@ pub struct Sources {
 pub enum Offer {
     /// Send this request, and copy the answer.
     Copy(Box<Message>, CheckpointInfo),
-    /// Both have only the checkpoint of their bootstrap. Legacy keeps the file that exists, and reports success.
+    /// Both members have only the checkpoint of their bootstrap. Like the legacy library, keep the existing file and report success.
     Same(CheckpointInfo),
     /// Ask another peer.
     TooOld,
@@ -79,7 +78,7 @@ impl Sources {
         Message::StatusQuery(self.header(Decree::ZERO))
     }
 
-    /// Judges the answer.
+    /// Decides whether to copy the checkpoint that a peer offers in its status.
     #[must_use]
     pub fn judge(&self, offered: &LogRange, files: &Files) -> Offer {
         let (decree, size) = (offered.checkpointed_decree, offered.checkpoint_size);

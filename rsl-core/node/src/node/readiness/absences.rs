@@ -1,4 +1,4 @@
-//! Members that do not count. Each says so after a few election delays, with the cause, and so does the primary.
+//! Warns about members that the set cannot count on. After a few election delays, both the member and the primary log the cause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::wire::Message;
 /// The time between two checks, and between two warnings about one member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// So many election delays pass before the first warning.
+/// The number of election delays before the first warning.
 const DELAYS: u32 = 3;
 
-/// A member that does not count.
+/// A period in which the set cannot count on a member.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
     since: Instant,
@@ -39,7 +39,7 @@ pub(crate) enum News {
 pub(crate) struct Absences {
     own: MemberId,
     patience: Duration,
-    /// How old the last acknowledgement of a member may be that counts.
+    /// A member counts only if its last acknowledgement is younger than this.
     lately: Duration,
     check_at: Instant,
     absent: BTreeMap<MemberId, Absence>,
@@ -66,7 +66,7 @@ impl Absences {
         self.check_at
     }
 
-    /// Notes an answer of a member that acknowledges no vote.
+    /// Records an answer other than an acknowledgement from an absent member, to explain its absence.
     pub(crate) fn hear(&mut self, now: Instant, message: &Message) {
         let (promised, follows) = match message {
             Message::NotAccepted(header) => (header.ballot, true),
@@ -78,7 +78,7 @@ impl Absences {
         }
     }
 
-    /// Looks at this replica, of which `unready` says why it does not count, and as primary at the others too.
+    /// Checks this replica and, at the primary, the other members. `unready` is the reason why this replica is not ready, if any.
     pub(crate) fn check(&mut self, now: Instant, unready: Option<String>, status: &Status) -> Vec<News> {
         self.check_at = now + CHECK_INTERVAL;
         let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();

@@ -13,7 +13,7 @@ const MAX_MARKS: usize = 4096;
 pub(crate) struct Lag {
     /// Decrees that wait for execution, and when each was chosen.
     marks: VecDeque<(Decree, Instant)>,
-    /// What the replica had learned when it began to follow. That may be of any age.
+    /// The committed decree when the replica became primary or secondary. The decrees up to it were learned, and may be of any age.
     learned: Decree,
 }
 
@@ -35,7 +35,7 @@ impl Lag {
         executed < self.learned || self.waited(now, executed) > limit
     }
 
-    /// For how long the oldest decree after `executed` has been chosen.
+    /// For how long the oldest decree after `executed` has been committed.
     pub(crate) fn waited(&self, now: Instant, executed: Decree) -> Duration {
         let oldest = self.marks.iter().find(|(decree, _)| *decree > executed);
         oldest.map_or(Duration::ZERO, |(_, at)| now.since(*at))

@@ -13,7 +13,7 @@ use super::reports::Reports;
 use crate::engine::{Consensus, Role};
 use crate::types::Instant;
 
-/// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
+/// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
 pub(super) fn unready(cx: &Context<impl Consensus>, trouble: Trouble, now: Instant) -> Option<String> {
     let (lately, progress) = (cx.absences.lately(), &cx.state.progress);
     let of_engine = || cx.core.unready(now).map(|why| why.to_string());
@@ -30,9 +30,9 @@ pub(super) fn unready(cx: &Context<impl Consensus>, trouble: Trouble, now: Insta
     })
 }
 
-/// Warns about the members that have not counted for a while.
+/// Warns about the members that the set has been unable to count on for a while.
 pub(super) fn check(cx: &mut Context<impl Consensus>, trouble: Trouble, now: Instant) {
-    // Nobody misses a replica that is no member, and one that waits for an operator has said so already.
+    // No warning is needed for a replica that is not a member, or that has already logged why it waits for an operator.
     let is_told = cx.core.role() == Role::Inactive
         || trouble.reported.is_some()
         || cx.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());

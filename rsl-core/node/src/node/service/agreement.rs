@@ -11,7 +11,7 @@ use crate::node::peers::Peers;
 use crate::shared::{AgreedDigest, Applied};
 use crate::types::{Decree, Instant, MemberId};
 
-/// A member that has had no primary for so long does not count on an agreement before its first checkpoint.
+/// A member that has had no primary for this long saves its first checkpoint without waiting for an agreed digest.
 const WITHOUT_SERVICE: Duration = Duration::from_secs(3);
 
 /// Whether the state that this run has loaded and replayed is the one that the set has agreed on.
@@ -20,13 +20,13 @@ pub(super) enum Confirmation {
     /// The member is still catching up.
     #[default]
     Early,
-    /// It needs an agreed digest that covers the commands up to this decree.
+    /// The member needs an agreed digest that covers the commands up to this decree.
     Awaits(Decree),
     Given,
 }
 
-/// The digest on which the voters agree, with the lowest version that has it. Each voter comes with its version and its digest, as far
-/// as those are known. A newer build counts only in favour, so it never outvotes an older one.
+/// The digest on which the voters agree, and the lowest version that has it. `voters` has the version and the digest of each voter, if
+/// known. A newer build can only support a digest, so it never outvotes an older build.
 fn agree(voters: &[(Option<u32>, Option<u64>)]) -> Option<(u64, u32)> {
     let lowest =
         voters.iter().filter(|(_, digest)| digest.is_some()).filter_map(|(version, _)| *version).min()?;
@@ -64,8 +64,8 @@ impl Service {
         newest.replaces(applied.agreement.newest).then_some(newest)
     }
 
-    /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a
-    /// later digest, and a member that has left one out to save time is confirmed only by the next.
+    /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a later
+    /// digest, and a member that has skipped a digest to save time needs the next one to be confirmed.
     pub(super) fn wanted_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Decree> {
         cx.state.service.reproduced(applied)?;
         let is_left_out = applied.digests.back().is_none_or(|(at, _)| *at < applied.checked_at);
@@ -73,7 +73,7 @@ impl Service {
         saved.max(applied.to_cover).max(is_left_out.then_some(applied.checked_at))
     }
 
-    /// Finds out whether an agreed digest has confirmed all that the member has loaded and replayed, and whether one can come at all.
+    /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.
     pub(super) fn watch_confirmation(
         &mut self,
         cx: &Context<impl Consensus>,
@@ -101,12 +101,12 @@ impl Service {
         if is_given {
             self.confirmation = Confirmation::Given;
         }
-        // Beside an earlier release, or a build without digests, no agreement may ever come.
+        // With a member of an earlier release, or a build without digests, the set may never agree on a digest.
         let gives_none = |member: &MemberId| {
             peers.links.is_earlier_release(*member)
                 || self.report_of(*member).is_some_and(|report| report.reproduced.is_none())
         };
-        // Nor does it while the new members of a set need its first checkpoint to make a majority.
+        // The set cannot agree either while its new members need a first checkpoint to form a majority.
         let is_first_needed = cx.files.current_checkpoint().is_none()
             && cx.state.configuration.lock().number > 1
             && self.served_at.is_some_and(|at| now.since(at) >= WITHOUT_SERVICE);
@@ -127,7 +127,7 @@ impl Service {
         })
     }
 
-    /// Tells a caller that waits for a checkpoint when that has failed its proof at all other members.
+    /// Records whether the proof of a checkpoint has failed at all other present members, so that a waiting caller can give up.
     pub(super) fn note_failed_proofs(&self, cx: &Context<impl Consensus>) {
         let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let failures: Option<Vec<_>> =

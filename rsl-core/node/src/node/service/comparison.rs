@@ -1,6 +1,6 @@
-//! Which members have given other answers than this one, or have another state [V7-49].
+//! Finds the members whose answers or state differ from this replica's [V7-49].
 //!
-//! Only members with the same version of the application are compared here. The digests in the log compare a newer one [V7-58].
+//! This file compares only members with the same version of the application. The digests in the log check a newer version [V7-58].
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ type Reports<'a> = BTreeMap<MemberId, &'a ServiceReport>;
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     answers: Differences,
-    /// For each process with other answers: the commands among which the first one is.
+    /// For each process with other answers: the span of commands that contains the first different answer.
     spans: BTreeMap<(MemberId, u64), Span>,
-    /// For each member with another state: the decrees in which that began, and when it was found.
+    /// For each member with another state: the decrees in which the difference began, and when it was found.
     states: BTreeMap<MemberId, (Decrees, Instant)>,
 }
 
@@ -37,7 +37,7 @@ impl Comparison {
         self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
     }
 
-    /// Takes the checksums and trails of the others. Each exchange of trails narrows a span.
+    /// Compares the checksums and trails of the other members with this replica's. Each exchange of trails narrows a span.
     fn compare_answers(
         &mut self,
         now: Instant,
@@ -78,7 +78,7 @@ impl Comparison {
         applied.trail.only(span?)
     }
 
-    /// The gravest difference in the newest digests that this replica has in common with each other member.
+    /// The most serious difference in the newest digests that this replica has in common with each other member.
     fn judge_states(
         &mut self,
         now: Instant,
@@ -119,7 +119,7 @@ impl Comparison {
 }
 
 impl Service {
-    /// The gravest difference in the answers, and that in the states.
+    /// The most serious difference in the answers, and the most serious one in the states.
     pub(crate) fn compare(&mut self, cx: &Context<impl Consensus>, now: Instant) -> Vec<Finding> {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get().filter(|_| !cx.state.progress.lacks_state()) else {
@@ -145,7 +145,7 @@ impl Service {
             unskipped.map(|skip| Difference::Own((skip.decree, skip.decree))).or(refuted).or_else(|| {
                 comparison
                     .judge_states(now, (own, applied.digests.make_contiguous()), members, &reports)
-                    // The log will say the same, and that stop ends with a better build.
+                    // An unconfirmed member waits for the digest in the log instead: that stops it too, but a fixed build lifts that stop.
                     .filter(|difference| !(self.is_unconfirmed && matches!(difference, Difference::Own(_))))
             });
         of_answers

@@ -1,5 +1,5 @@
-//! The requests that the library itself submits at the primary: for digests and their record, for a higher version of the set, and for a reset of its
-//! time [V7-49] [V7-51] [V7-53].
+//! The requests that the library itself submits at the primary: to take and record digests, to raise the version of the set, and to reset
+//! its time [V7-49] [V7-51] [V7-53].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::shared::{AgreedDigest, Cookie, Grouping};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::Announcement;
 
-/// The shortest pause between two digests. It grows so that they take a hundredth of the time at most.
+/// The shortest pause between two digests. The pause grows so that digests take at most a hundredth of the time.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 const CHECK_SHARE: u32 = 100;
 /// The pause before a version or an agreed digest is submitted again. The request may have been lost.
@@ -24,14 +24,14 @@ pub(super) struct Leading {
     /// The version that all members have, if the set has a lower one.
     higher_version: Option<u32>,
     version_at: Instant,
-    /// The agreed digest that all members have to reproduce before that.
+    /// The decree of the agreed digest that all members have to reproduce before the version rises.
     to_reproduce: Option<Decree>,
-    /// The digest that the log lacks, and the one that was submitted last, with the time.
+    /// The agreed digest that the log lacks. Then the digest that was submitted last, and when it may be submitted again.
     unrecorded: Option<AgreedDigest>,
     submitted: (AgreedDigest, Instant),
     /// The state has changed since the last digests.
     is_unchecked: bool,
-    /// A member has loaded its state since then.
+    /// A member has restarted and loaded its state since the last digests.
     has_new_process: bool,
     check_at: Instant,
     /// The decree after which a member waits for a digest, and the last such decree for which one was demanded.
@@ -51,7 +51,7 @@ fn others(cx: &Context<impl Consensus>) -> impl Iterator<Item = MemberId> {
 }
 
 impl Service {
-    /// Says whether the members can read idempotency keys. One that is down counts with the release that it had last [V7-62].
+    /// Publishes whether all members can read idempotency keys. A member that is down counts with its last known release [V7-62].
     pub(super) fn watch_releases(&self, cx: &Context<impl Consensus>, peers: Peers<'_>) {
         let has_keys = || others(cx).map(|member| peers.has_feature(member, Announcement::KEYS));
         let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
@@ -72,7 +72,7 @@ impl Service {
         // A silent member may have any version.
         let are_all_known =
             others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
-        // The oldest releases end at a request that has no command.
+        // The oldest releases stop when they execute a request that has no command.
         let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let unrecorded =
             (are_all_able && cx.state.admission.is_open()).then(|| self.unrecorded_digest(cx)).flatten();
@@ -99,7 +99,7 @@ impl Service {
         leading.is_unchecked = traits.has_digest && are_all_able && (is_wanted || leading.has_new_process);
     }
 
-    /// It runs in every turn, so that a new primary raises the version at once.
+    /// Submits the library's requests that are due. Runs in every turn, so that a new primary raises the version at once.
     pub(super) fn submit_own_requests(&mut self, cx: &Context<impl Consensus>, now: Instant) {
         if let Some(version) = self.leading.higher_version
             && now >= self.leading.version_at

@@ -2,7 +2,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | this one | the reports: when they leave, and which ones count |
+//! | this one | the reports: when they are sent, and which ones count |
 //! | `agreement` | the digests in the log, and what waits for them |
 //! | `comparison` | which members have other answers or another state |
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
@@ -43,19 +43,19 @@ use crate::wire::{Named, ServiceReport};
 const STALE: Duration = Duration::from_secs(30);
 /// A member asks for a report when the last one is older than this.
 const OVERDUE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
-/// A wall clock that has moved by more than this beside the monotonic one is news.
+/// A wall clock that has jumped by more than this against the monotonic clock causes a new report.
 const STEP: Duration = Duration::from_millis(100);
-/// About so many checksums of the answers are sent, so that a report fits into one Ethernet frame.
+/// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet frame.
 const SAMPLE: usize = 32;
-/// So many characters of the reason for a failed proof are sent.
+/// The maximum number of characters that are sent of the reason for a failed proof.
 const REASON: usize = 400;
 
 /// What an operator asks of the service at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// All members take a digest of their state. It needs the primary.
+    /// All members take a digest of their state. Only the primary accepts this order.
     Check,
-    /// The time of the set becomes that of a majority of the clocks. It needs the primary.
+    /// The time of the set becomes the time of a majority of the clocks. Only the primary accepts this order.
     ResetTime,
     /// This replica gives up its state, and copies that of another member.
     TakeState(MemberId),
@@ -87,13 +87,13 @@ struct Heard {
 /// The last report for one member.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
-    /// The process that it was for.
+    /// The process that the report was sent to.
     incarnation: u64,
     at: Instant,
     /// The last executed decree, and the wall clock.
     decree: Decree,
     clock: Offset,
-    /// It has named the clock of a majority.
+    /// The report contained the clock of a majority.
     has_majority: bool,
     has_failed_proof: bool,
     /// The decree of the newest digest, and that of the checkpoint that needs one. A checkpoint waits for these reports.
@@ -111,13 +111,13 @@ pub(super) struct Service {
     connected: BTreeSet<MemberId>,
     /// A report has come, another process answers, or the members have changed.
     has_news: bool,
-    /// The wall clock at the last look.
+    /// The wall clock when the reports were last evaluated.
     clock: Offset,
     comparison: Comparison,
     confirmation: Confirmation,
-    /// It is still awaited.
+    /// The member still waits for an agreed digest to confirm its state.
     is_unconfirmed: bool,
-    /// The last look at which the set was serving, or the first look.
+    /// When the set was last seen serving. Initially the time of the first check.
     served_at: Option<Instant>,
     leading: Leading,
     repairing: Repairing,
@@ -149,13 +149,13 @@ impl Service {
         self.heard.get(&member).filter(|_| self.present.contains(&member)).map(|heard| &heard.report)
     }
 
-    /// Has the next turn look at the reports again.
+    /// Makes the next turn evaluate the reports again.
     pub(super) const fn note_news(&mut self) {
         self.has_news = true;
     }
 
-    /// Takes a report. One that does not come from the address of its member is only answered: an answer on the caller's own
-    /// connection shows who gives it, also behind source NAT.
+    /// Handles a report. A report that does not come from its member's address is answered, but not stored. Behind source NAT the members
+    /// rely on these answers, because an answer on the caller's own connection shows who sends it.
     pub(super) fn take_report(
         &mut self,
         cx: &Context<impl Consensus>,
@@ -189,7 +189,7 @@ impl Service {
         }
     }
 
-    /// Acts on the reports, and sends its own. Returns the reason if the replica has to restart.
+    /// Acts on the received reports, and sends this replica's reports. Returns the reason if the replica has to restart.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -239,8 +239,8 @@ impl Service {
         self.present = self.connected.iter().copied().filter(is_current).collect();
     }
 
-    /// Answers those that have asked, and sends a report to each process that has had none. `is_periodic`: also to all others, if there is
-    /// news for them.
+    /// Answers the members that have asked for a report, and sends a report to each process that has not had one. A periodic turn also
+    /// sends one to each other process for which there is news.
     fn send_reports(
         &mut self,
         cx: &Context<impl Consensus>,
@@ -332,7 +332,7 @@ impl Service {
         report
     }
 
-    /// Carries out an operator's order, or begins to.
+    /// Carries out or begins an operator's order.
     pub(crate) fn take_order(
         &mut self,
         cx: &mut Context<impl Consensus>,

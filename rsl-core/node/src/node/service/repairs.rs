@@ -1,9 +1,9 @@
 //! Carries out an operator's repair: take the state of another member [V7-50], or skip a command [V7-52].
 //!
-//! Both begin alike. The replica restarts without the state of its application, follows the log, and copies a state when one can be
-//! had. No state can be had if the same command ends every member. Then each of them says that it waits, which shows that it has not
-//! applied the command. When all have said so, they elect a primary without a state, which proposes the skip as a log entry. Only that
-//! entry, once it is committed, lets a member skip the command.
+//! Both repairs begin alike: the replica restarts without its application's state, follows the log, and copies a state if a member has one.
+//! If the same command crashes every member, none has a state. Each member then reports that it waits to skip the command, which shows that
+//! it has not applied it. When all have reported that, they elect a primary without a state, which proposes the skip as a log entry. Only
+//! that entry, once it is committed, lets a member skip the command.
 
 use std::mem;
 
@@ -21,19 +21,19 @@ use crate::wire::Vote;
 
 #[derive(Debug)]
 pub(super) struct Repairing {
-    /// The contents of the file.
+    /// The contents of the repairs file.
     written: Repairs,
     /// The checkpoint at the start.
     checkpoint: Decree,
-    /// The engine was told that it counts without a state, and whether it leads so.
+    /// Whether the engine was told to vote without a state, and whether it is primary without a state.
     counts: bool,
     leads: bool,
     has_proposed: bool,
-    /// The execution was told to stay behind a transfer.
+    /// Execution was told to lag behind a fetch of votes.
     reads_ahead: bool,
     /// The last skip after which this replica has asked for a checkpoint.
     asked_after: Decree,
-    /// An operator has given another order.
+    /// An operator has given a new order, so the replica has to restart.
     has_order: bool,
 }
 
@@ -61,7 +61,7 @@ impl Service {
         self.repairing.counts
     }
 
-    /// The small files of the directory may have been deleted.
+    /// Makes the repairs file be written again, because the directory's small files may have been deleted.
     pub(crate) fn forget_written_repairs(&mut self) {
         self.repairing.written = Repairs::default();
     }
@@ -72,7 +72,7 @@ impl Service {
         peers: Peers<'_>,
         source: MemberId,
     ) -> Result<(), String> {
-        // A replica that starts after it has stopped for a difference enters no configuration, and knows only that of its state.
+        // A replica that starts after a stop for a difference enters no configuration, so it knows only the members in its state.
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
         let pending = &mut cx.state.service.repairs.lock().pending;
         if source == cx.settings.engine.member || !is_member {
@@ -88,7 +88,7 @@ impl Service {
         Ok(())
     }
 
-    /// The command that this replica waits to skip, and the members that have yet to say the same.
+    /// The command that this replica waits to skip, and the members that have not yet reported the same wait.
     pub(super) fn awaited_skip(
         &self,
         cx: &Context<impl Consensus>,
@@ -99,7 +99,7 @@ impl Service {
         let own = cx.settings.engine.member;
         let waits =
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
-        // An order never overrules a majority, which may have applied the command.
+        // `without` counts only if a majority waits, because otherwise a majority may have applied the command.
         let is_majority = cx.members.has_majority(|member| member == own || waits(member));
         let is_gone = |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
         let members = cx.members.nodes.iter().map(|node| node.id);
@@ -134,16 +134,16 @@ impl Service {
         }
     }
 
-    /// Takes a committed vote before the application gets any of its turn.
+    /// Records the skips in a committed vote, before the application gets any decree of the same turn.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context<impl Consensus>, vote: &Vote) {
         if cx.state.service.note_skips(vote) {
-            // The file has it before the log proves it, so no replay meets the command without it.
+            // The repairs file gets the skip before the log proves it committed, so no replay executes the command.
             self.store_repairs(cx);
             (self.has_news, cx.wants_links) = (true, true);
         }
     }
 
-    /// A member that has missed a skip fetches that soon after the command.
+    /// Makes execution lag while votes are fetched, because a skip that this member has missed follows soon after its command.
     pub(crate) fn hold_execution(&mut self, cx: &Context<impl Consensus>, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
         if mem::replace(&mut self.repairing.reads_ahead, is_fetching) != is_fetching {
@@ -152,8 +152,8 @@ impl Service {
         }
     }
 
-    /// Takes what the engine has for the application in a term without a state. Such a primary only proposes the skip.
-    /// Returns whether the application must not get it.
+    /// Filters the engine's work for the application in a term without a state, in which the primary only proposes the skip. Returns
+    /// whether `apply` must be dropped.
     pub(crate) fn leads_without_state(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -165,13 +165,13 @@ impl Service {
             {
                 (self.repairing.leads, self.repairing.has_proposed) = (true, false);
                 (self.has_news, cx.wants_links) = (true, true);
-                // That is all that a promotion means for the execution.
+                // The application is not notified of this promotion, so only the hold on execution is lifted.
                 *apply = Apply::Hold(false);
                 false
             }
             Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads),
             Apply::PrimaryRecovered => self.repairing.leads,
-            // That request has not passed the admission.
+            // The request for the skip has bypassed the admission, so its token must not be released there.
             Apply::Execute { vote, tokens, .. }
                 if self.repairing.leads
                     && vote.request_slices().any(|request| Kind::skip_in(request).is_some()) =>
@@ -214,15 +214,15 @@ impl Service {
         let mut restarts = mem::take(&mut self.repairing.has_order);
         let (state, repairing) = (&cx.state, &mut self.repairing);
         let lacks_state = state.progress.lacks_state();
-        // Its vote may be needed for the skip, or for its source to learn what is committed.
+        // This replica's vote may be needed to commit the skip, or for the source of its copy to learn what is committed.
         let waits = lacks_state && state.service.repairs.lock().pending.is_some();
         if waits && !mem::replace(&mut repairing.counts, true) {
             cx.events.insert(0, Event::CountsWithoutState);
         }
-        // A state has arrived in a term of which the application knows nothing.
+        // A state has arrived during a term of which the application was never notified, so the replica restarts.
         restarts |= repairing.leads && !lacks_state;
         let mut repairs = state.service.repairs.lock();
-        // A member that joins from a later checkpoint never meets the command.
+        // Asks for a checkpoint after the skip, so that a member that joins from that checkpoint never executes the command.
         let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
         if skipped > repairing.asked_after.max(cx.files.current_checkpoint().unwrap_or_default())
             && state.admission.is_open()
@@ -237,7 +237,7 @@ impl Service {
                 (repairs.pending, restarts) = (None, true);
             }
             Some(_) if !lacks_state && !restarts => {
-                // A state in memory would be lost at the next start without a checkpoint of its own.
+                // A copied state in memory needs its own checkpoint, or the next start would lose it.
                 let needed = state.stored.skips_through().max(repairing.checkpoint.next());
                 if state.stored.is_on() || cx.files.current_checkpoint().is_some_and(|saved| saved >= needed)
                 {

@@ -1,4 +1,4 @@
-//! Finds the clock of the majority for new requests, and says when the clock here or the time of the set is wrong [V7-51].
+//! Finds the majority's clock for new requests, and warns when this machine's clock or the time of the set is wrong [V7-51].
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::replicated::Time;
 use crate::shared::{MajorityClock, Offset};
 use crate::types::Instant;
 
-/// A larger distance from the majority is reported.
+/// A larger distance from the majority's clock is reported.
 const WRONG: Duration = Duration::from_secs(2);
-/// It has to last for this long first, because one late report looks the same.
+/// A skew is reported only after it has lasted this long, because one delayed report looks like a skew too.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Since when the clock here, and the time of the set, are wrong.
@@ -22,7 +22,7 @@ pub(super) struct Skew {
     of_set: Option<Instant>,
 }
 
-/// Whether a condition has held at every look for long enough.
+/// Whether a condition has held at every check for long enough.
 fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
     *since = holds.then(|| since.unwrap_or(now));
     since.is_some_and(|since| now.since(since) >= PATIENCE)
@@ -32,7 +32,7 @@ impl Service {
     pub(super) fn watch_clocks(&mut self, cx: &mut Context<impl Consensus>, peers: Peers<'_>, now: Instant) {
         let (own, heard) = (cx.settings.engine.member, &self.heard);
         let voters = || cx.members.voters().map(|node| node.id);
-        // An earlier release reports no clock, and believes its own.
+        // An earlier release reports no clock, so it counts as having this replica's clock.
         let is_as_own = |member| member == own || peers.links.is_earlier_release(member);
         let others = voters().filter(|member| !is_as_own(*member)).filter_map(|member| heard.get(&member));
         let others = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
@@ -41,7 +41,7 @@ impl Service {
             voters().filter(|member| is_as_own(*member)).count(),
             voters().count() / 2 + 1,
         );
-        // A secondary may reach nobody but its primary.
+        // A secondary may reach only its primary, and then uses the majority's clock that the primary reports.
         let told =
             heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
         *cx.state.service.clock.lock() = found
@@ -57,8 +57,8 @@ impl Service {
         }
     }
 
-    /// By how many seconds the clock here is ahead of the majority, and how far the time of the set is. `None` if the application
-    /// keeps no time, or too few clocks are known.
+    /// By how many seconds this machine's clock is ahead of the majority's, and how far the time of the set is ahead. `None` if the
+    /// application keeps no time, or too few clocks are known.
     pub(super) fn skew(&self, cx: &Context<impl Consensus>, now: Instant) -> Option<(f64, Duration)> {
         let (shared, own) = (&cx.state.service, self.clock.shows(now));
         let clock = *shared.clock.lock();

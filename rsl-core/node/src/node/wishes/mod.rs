@@ -1,8 +1,8 @@
-//! The way to the members that an operator wants [V7-56].
+//! Takes a set step by step to the members that an operator wants. Such a request is called a *wish* [V7-56].
 //!
-//! Any member takes a [wish](wish), and offers the resulting list to the primary. The primary takes the next [step](step). If that
-//! is not the last one, the new configuration records the wish, so that each later primary continues. Beside members that know no
-//! wishes nothing is recorded, and the offers continue instead.
+//! Any member accepts a [wish](wish), and offers the resulting list to the primary. The primary takes the next [step](step). If more steps
+//! remain, the new configuration records the wish, so that each later primary continues it. If a member's release knows no wishes, nothing
+//! is recorded, and the member with the wish keeps offering it.
 
 mod step;
 mod wish;
@@ -22,22 +22,22 @@ use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::admin::{Edit, Wanted};
 use crate::wire::{Announcement, MemberNote, Named, Obstacle, WishOffer};
 
-/// The time between two looks while a wish is open.
+/// The time between two polls while a wish is open.
 const LOOK: Duration = Duration::from_millis(40);
-/// A note counts for this long, and a handover may take it.
+/// How long a member's note stays valid, and also how long a handover may take.
 const FRESH: Duration = Duration::from_millis(1500);
-/// An obstacle refuses a single edit when it has lasted for this long. A new primary has not heard from everybody yet.
+/// A single edit is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
 const LASTING: Duration = Duration::from_secs(1);
 
-/// A wish that this member has got.
+/// A wish that a caller has given to this member.
 #[derive(Debug)]
 struct Open {
     wish: Wish,
     is_checked: bool,
     is_recorded: bool,
-    /// The members that it has added or kept. It does not bring back one that somebody has removed since.
+    /// The named members that were already in the set. The wish does not add one of them again after somebody has removed it.
     seen: BTreeSet<MemberId>,
-    /// Since when the primary has named an obstacle that refuses it.
+    /// Since when the primary has reported an obstacle that would refuse the wish.
     blocked_since: Option<Instant>,
 }
 
@@ -47,17 +47,17 @@ pub(super) struct Wishes {
     /// The last note of each member, this one included.
     notes: BTreeMap<MemberId, (Instant, MemberNote)>,
     look_at: Option<Instant>,
-    /// The member whose offer this primary has looked at last.
+    /// The member whose offer this primary has considered last.
     asker: Option<MemberId>,
-    /// The configuration and the ballot in which this primary has last proposed a change, and whether an operator has wanted that.
+    /// The configuration and the ballot of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<((u32, Ballot), bool)>,
-    /// Since when a step has been due. It needs signs of life from after that, because a member may have died a moment ago.
+    /// Since when a step has been due. The step needs messages from after this time, because a member may have died a moment ago.
     due_since: Option<Instant>,
-    /// When it has begun to hand over, in which term.
+    /// The term in which this primary has begun a handover, and when.
     handed_over: Option<((u32, Ballot), Instant)>,
     /// The members that have answered without any configuration. They can begin only with a checkpoint.
     blank: BTreeSet<MemberId>,
-    /// The primary wants the secondaries to save a first checkpoint, and asks for it again at this time.
+    /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
     needs_checkpoint: bool,
     copies_at: Instant,
 }
@@ -103,7 +103,7 @@ impl Wishes {
         (now.since(*at) < FRESH && note.configuration == number).then_some(note)
     }
 
-    /// When the next look is due.
+    /// When the next poll is due.
     pub(super) const fn deadline(&self) -> Option<Instant> {
         self.look_at
     }
@@ -113,7 +113,7 @@ impl Wishes {
         self.needs_checkpoint
     }
 
-    /// Takes an operator's wish.
+    /// Accepts an operator's wish.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
         let is_checked = wish.is_repeated;
         self.open.push(Open {
@@ -126,7 +126,7 @@ impl Wishes {
         self.look_at = Some(now);
     }
 
-    /// Whether a caller waits here.
+    /// Whether any caller waits at this member for a wish.
     pub(crate) const fn are_open(&self) -> bool {
         !self.open.is_empty()
     }
@@ -138,7 +138,7 @@ impl Wishes {
         Wanted { obstacle: wanted.wanted.is_some().then(|| self.obstacle(peers, now, &status)), ..wanted }
     }
 
-    /// Sees each change that goes to the engine, whoever has asked for it.
+    /// Records each change of the members that goes to the engine, whoever has asked for it.
     pub(super) fn note_change(&mut self, cx: &Context<impl Consensus>, command: &Command) {
         if let Command::ChangeConfiguration { token, .. } = command {
             let term = (cx.core.reached().1, cx.core.promised());
@@ -146,7 +146,7 @@ impl Wishes {
         }
     }
 
-    /// Tells the other members how far this one is, and takes the next step as primary. `is_ready`: the set can count on this replica.
+    /// Sends this member's note to the others and, at the primary, takes the next step. `is_ready`: the set can count on this replica.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -158,7 +158,7 @@ impl Wishes {
         self.look_at = None;
         let header = peers.identity.header(&cx.core);
         let (status, own) = (cx.core.status(), cx.settings.engine.member);
-        // A new configuration has to elect a primary. The last one does not wait for the election delay.
+        // A new configuration has to elect a primary. The primary that proposed the operator's change skips the election delay.
         if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
             cx.events.push(Event::Command(Command::AttemptPromotion));
         }
@@ -183,7 +183,7 @@ impl Wishes {
         let is_behind = status.configuration > status.state_configuration;
         note.is_asking |= self.due_since.is_some();
         if note.is_asking || (is_member && (is_asked || is_behind || recorded.is_some())) {
-            // A wish can wait for days, and then only a caller needs quick news.
+            // Without a majority or a primary a wish can wait for days, so it is polled quickly only while a caller waits.
             let is_quick = is_asked
                 || !matches!(
                     self.obstacle(peers, now, &status),
@@ -202,7 +202,7 @@ impl Wishes {
         }
     }
 
-    /// What the primary has said last.
+    /// What the wish waits for, according to the primary's last note.
     fn obstacle(&self, peers: Peers<'_>, now: Instant, status: &Status) -> Obstacle {
         let Some(primary) = status.current_primary else { return Obstacle::NoPrimary };
         match self.note(now, primary, status.state_configuration) {
@@ -214,7 +214,7 @@ impl Wishes {
         }
     }
 
-    /// Whether a member may vote and has applied nearly everything. One of an earlier release says only the former.
+    /// Whether a member may vote and has applied nearly everything. A member of an earlier release reports only whether it may vote.
     fn is_ready(&self, peers: Peers<'_>, now: Instant, status: &Status, member: MemberId) -> bool {
         if peers.has_feature(member, Announcement::WISHES) == Some(false) {
             peers.links.summarized_process(member).is_none() || peers.summaries.sound.contains(&member)
@@ -223,7 +223,7 @@ impl Wishes {
         }
     }
 
-    /// Tells the callers how far their wishes are. Returns the list for the oldest one that the configuration lacks.
+    /// Reports the state of each wish to its caller. Returns the offer for the oldest wish that the configuration has not recorded.
     fn follow_wishes(
         &mut self,
         cx: &Context<impl Consensus>,
@@ -270,7 +270,7 @@ impl Wishes {
         let (named, obstacle) = (named_by(edit), self.obstacle(peers, now, status));
         if is_met(wanted, edit) && is_met(present, edit) {
             open.is_recorded = true;
-            // A list may keep a member that is down.
+            // A full list may keep a member that is down, so such a wish waits only for this member.
             let is_awaited = |member: &MemberId| !matches!(edit, Edit::Set(_)) || *member == own;
             let behind: Vec<MemberId> = named
                 .into_iter()
@@ -303,7 +303,7 @@ impl Wishes {
         } else if !status.version.has_configuration() {
             return WishState::Invalid("protocol versions 1 and 2 cannot change members".to_owned());
         } else if status.role == Role::Inactive && status.configuration > status.state_configuration {
-            // The change that has removed this member may be the one that was wanted. It is not executed yet.
+            // The wished change may be the one that has removed this member. That shows once it is executed.
             return WishState::Offered(Obstacle::NoPrimary);
         } else if status.role == Role::Inactive {
             return WishState::Invalid(format!("replica {own} is not a member"));
@@ -332,7 +332,7 @@ impl Wishes {
         WishState::Offered(obstacle)
     }
 
-    /// A primary takes the next step. Returns what the wish waits for.
+    /// At the primary, takes the next step. Returns what the wish waits for.
     fn lead_to_wish(
         &mut self,
         cx: &mut Context<impl Consensus>,
@@ -417,7 +417,7 @@ impl Wishes {
         let with_wish = records.then(|| next.with_wish(number.saturating_add(1), &wanted.nodes)).flatten();
         if with_wish.is_some() || obstacle == Obstacle::Changing || recorded.is_some() {
             RareBranch::ChangedForWish.reached();
-            // It fails if the replica has just lost the leadership, and then the next primary continues.
+            // The change fails if the replica has just lost leadership. The next primary then continues.
             let _ = cx.state.admission.change(
                 Arc::new(with_wish.unwrap_or(next)),
                 status.version,
@@ -427,8 +427,8 @@ impl Wishes {
         Some(obstacle)
     }
 
-    /// A member without any checkpoint gets one when a new member needs that. A primary copies it, because its state may hold
-    /// changes that are not replicated yet.
+    /// Gets this member a first checkpoint when a new member needs one. A secondary saves it. A primary copies it instead, because the
+    /// primary's state may hold changes that are not replicated yet.
     fn get_checkpoint(
         &mut self,
         cx: &mut Context<impl Consensus>,

@@ -7,15 +7,15 @@ use crate::wire::Obstacle;
 pub(super) struct Facts<'a> {
     pub(super) primary: MemberId,
     pub(super) has_checkpoint: bool,
-    /// It has not tried in vain to hand over.
+    /// No handover has timed out in this term.
     pub(super) may_hand_over: bool,
     /// The member is the primary, or has acknowledged a vote lately.
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
-    /// It may vote, and has applied nearly everything.
+    /// The member may vote, and has applied nearly everything.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// It is known to run a release without non-voting members.
+    /// The member is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
-    /// As primary it would continue with the wish.
+    /// The member would continue the wish if it became primary.
     pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
 }
 
@@ -64,7 +64,7 @@ pub(super) fn next_step(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'
     }
     let early = ids(&next, &|node| (facts.is_early)(node.id));
     if !early.is_empty() {
-        // There the joiners vote at once, which is harmless if the others are a majority without them.
+        // With an early release in the set, joiners vote at once. That is harmless if the others form a majority without them.
         for node in next.nodes.iter_mut().filter(|node| !present.contains(node.id)) {
             *node = node.voting(votes(wanted, node.id));
         }

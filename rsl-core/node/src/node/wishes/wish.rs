@@ -1,4 +1,4 @@
-//! An operator's wish at the member that has got it. That member offers it to each primary until the configuration has it.
+//! An operator's wish for other members. The member that receives it offers it to each primary until the configuration records it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,18 +11,18 @@ use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 use crate::wire::admin::Edit;
 
-/// How far a wish has come.
+/// The progress of a wish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WishState {
-    /// Only this member has it, and would forget it at a restart.
+    /// Only this member knows the wish, and would forget it at a restart.
     Offered(Obstacle),
-    /// It is committed, so each primary continues with it.
+    /// The wish is committed, so each primary continues it.
     Recorded(Obstacle),
-    /// The set has these members, and the ones that it names are ready.
+    /// The set has the wanted members, and the members that the edit names are ready.
     Done,
-    /// It has ended for this reason.
+    /// The wish was given up because of this obstacle.
     Refused(Obstacle),
-    /// It does not fit the members, or they could not be used.
+    /// The edit does not fit the members, or its result is not a valid set.
     Invalid(String),
 }
 
@@ -33,15 +33,15 @@ pub type CookieMaker = Box<dyn Fn(&MemberSet) -> Bytes + Send>;
 pub struct Wish {
     /// What changes.
     pub edit: Edit,
-    /// Without one, the cookie stays.
+    /// Makes the new configuration cookie. `None` keeps the present cookie.
     pub cookie: Option<CookieMaker>,
-    /// It may have been fulfilled since the caller has first asked for it.
+    /// The caller repeats the wish, which may have been fulfilled since the first attempt.
     pub is_repeated: bool,
-    /// It is made even if no majority of the new voters works.
+    /// The change is made even if no majority of the new voters works.
     pub is_forced: bool,
     /// The features that the new members have announced.
     pub newcomers: Vec<(MemberId, u64)>,
-    /// Hears the state several times a second. With false, it takes back what is not recorded yet.
+    /// Receives the state several times a second. Returning false withdraws the wish, unless it is recorded already.
     pub watch: Box<dyn FnMut(&WishState) -> bool + Send>,
 }
 
@@ -57,7 +57,7 @@ pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
     applied(members, edit).is_some_and(|after| is_same(&after, members))
 }
 
-/// Like [`edited`], but an edit that is already made changes nothing. `None` if its member is gone.
+/// Like [`edited`], but an edit that is already made changes nothing. `None` if the edit does not fit these members.
 pub(super) fn applied(members: &MemberSet, edit: &Edit) -> Option<MemberSet> {
     match edit {
         Edit::Add(node) if let Some(known) = members.get(node.id) => match node.is_voting() {
@@ -70,7 +70,7 @@ pub(super) fn applied(members: &MemberSet, edit: &Edit) -> Option<MemberSet> {
     }
 }
 
-/// Refuses a new edit that names the wrong member. One that continues an unfinished change is fine.
+/// Refuses a new edit that names the wrong member. An edit that continues an unfinished change is allowed.
 pub(super) fn check_edit(present: &MemberSet, wanted: &MemberSet, edit: &Edit) -> Result<(), String> {
     const RESTATE: &str = "state all wanted members instead, as with `rsl member set`";
     let votes = |members: &MemberSet, id| members.get(id).is_some_and(Node::is_voting);
@@ -108,12 +108,12 @@ pub(super) fn check_edit(present: &MemberSet, wanted: &MemberSet, edit: &Edit) -
     if continues {
         return Ok(());
     }
-    // A member that is still there cannot come back at another address.
+    // A member that is still in the set cannot be added again at another address.
     matches!(edit, Edit::Add(_)).then(|| edited(present, edit)).transpose()?;
     edited(wanted, edit).map(drop)
 }
 
-/// The members that the edit gives a place or a vote.
+/// The members that the edit adds, moves, promotes or lists.
 #[must_use]
 pub fn named_by(edit: &Edit) -> Vec<MemberId> {
     match edit {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::types::Instant;
 
-/// At most this many votes begin in the time of one.
+/// The maximum number of votes that begin within the duration of one vote.
 const MOST_OVERLAPS: u32 = 128;
 
 /// Votes overlap if they take this many times longer than a write to the log.
 const NETWORK_BOUND: u32 = 3;
 
-/// Votes are at least this many writes apart. Each one takes a sync on every member, and a disk that is never idle does not
-/// catch up after a stall.
+/// Votes are at least this many log writes apart. Each vote costs every member a sync, and a disk that is never idle cannot catch up after
+/// a stall.
 const WRITES_APART: u32 = 2;
 
 /// What a primary has observed of its log and its votes.
@@ -46,7 +46,7 @@ impl Pace {
         while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
     }
 
-    /// The votes in flight will not be reported.
+    /// Forgets the votes in flight, because the replica is not primary and gets no result for them.
     pub(super) fn forget_votes(&mut self) {
         self.in_flight.clear();
     }
@@ -66,13 +66,13 @@ impl Pace {
         (self.quick_vote / MOST_OVERLAPS).max(WRITES_APART * self.write)
     }
 
-    /// When the next vote may begin. `None` while the oldest one is overdue: it waits in some queue, and further votes would
-    /// only make that longer.
+    /// When the next vote may begin. `None` while the oldest vote is overdue: it waits in some queue, which further votes would only make
+    /// longer.
     pub(super) fn next_at(&self, now: Instant) -> Option<Instant> {
         let (Some(oldest), Some(newest)) = (self.in_flight.front(), self.in_flight.back()) else {
             return Some(now);
         };
-        // A long path varies more than a short one.
+        // The latency of a slow network varies more than that of a fast one.
         let usual = self.quick_vote + self.interval().max(self.quick_vote / 4);
         (now <= *oldest + usual).then(|| *newest + self.interval())
     }

@@ -23,7 +23,7 @@ impl Fixture {
         }
     }
 
-    /// The number of requests sent after that time.
+    /// Advances the time by `micros`, and returns the number of requests that are then sent.
     fn take(&mut self, micros: u64) -> usize {
         self.now = self.now + Duration::from_micros(micros);
         self.batch_delay
@@ -146,8 +146,8 @@ fn a_single_request_goes_out_at_once() {
     }
 }
 
-/// Votes take 16 ms, and the log half of one. With several votes in flight, requests wait for two writes at most, also after a
-/// stall of the disk. If the disk takes most of the time, they wait for the vote.
+/// A vote takes 16 ms, and a log write about half a millisecond. With several votes in flight, requests wait for two writes at most, also
+/// after a stall of the disk. If the disk takes most of the time, they wait for the vote.
 #[test]
 fn votes_overlap_where_the_network_is_slow() {
     for (is_pipelining, write, waits) in [(true, 425, 1000), (true, 5000, 16_000), (false, 425, 16_000)] {
@@ -192,7 +192,7 @@ fn nothing_waits_for_ever() {
     assert_eq!(fixture.batch_delay.deadline(), None);
 }
 
-/// One slow vote on a fast network does not make the next ones overlap. Many do.
+/// One slow vote on a fast network does not make the next votes overlap, but many slow votes do.
 #[test]
 fn a_stall_is_not_a_slow_network() {
     for (slow_votes, overlapping) in [(1, 0), (20, 1)] {
@@ -211,7 +211,7 @@ fn a_stall_is_not_a_slow_network() {
     }
 }
 
-/// With several votes in flight, enough bytes for a long vote leave at once.
+/// With several votes in flight, requests that fill a long vote are sent at once.
 #[test]
 fn long_votes_overlap() {
     for is_pipelining in [true, false] {
@@ -255,7 +255,7 @@ fn an_overdue_vote_holds_the_next_ones_back() {
     assert_eq!(fixture.take(0), 10);
 }
 
-/// The end of a vote does not start another one ahead of its time, and does not delay it either.
+/// The end of a vote neither hastens nor delays the start of the next vote.
 #[test]
 fn overlapping_votes_keep_their_pace() {
     let mut fixture = far_primary();

@@ -42,7 +42,7 @@ fn announcement(limit: u32) -> Announcement {
     announcement
 }
 
-/// The link to one peer, which is of this release or a legacy one.
+/// The link to one peer, which runs this release if `is_ours`, and otherwise the legacy library.
 fn links(is_ours: bool) -> Links {
     let mut links = Links::new(Duration::from_millis(700));
     links.links.insert(peer(), Link::default());
