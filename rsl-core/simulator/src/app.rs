@@ -7,7 +7,7 @@ use rsl_core_protocol::types::Decree;
 const FNV_OFFSET: u64 = 14_695_981_039_346_656_037;
 const FNV_PRIME: u64 = 1_099_511_628_211;
 const MAGIC: &[u8; 8] = b"RSLORCL1";
-/// Bytes of the newest request that are kept.
+/// How many bytes of the newest request the state keeps.
 const LAST: usize = 4096;
 /// Start of a request that asks for a checkpoint.
 pub(super) const SAVE: &[u8; 4] = b"\0SAV";
@@ -89,7 +89,7 @@ impl App {
 mod tests {
     use super::*;
 
-    /// A checkpoint's payload brings the state back; every damage is noticed.
+    /// Loading a checkpoint's payload restores the state, and a truncated or changed payload is rejected.
     #[test]
     fn payloads_round_trip() {
         let mut app = App::default();

@@ -32,7 +32,7 @@ impl World<'_> {
                 applies_on_loop.then(|| order.lend(&process.state)).flatten(),
             );
             process.is_lent = lent.is_some();
-            // The execution thread may wake at any time, also while the loop has a step.
+            // The execution thread may wake at any time, even while the loop runs a step. It must then find nothing to do.
             let due = match (lent, order.next(&process.state)) {
                 (Some(step), Due::Nothing) => Due::Step(step),
                 (None, due) if has_work || matches!(due, Due::Nothing) => due,
@@ -99,7 +99,7 @@ impl World<'_> {
         self.after(pause, Event::Answer(end, question, answer));
     }
 
-    /// The time of the execution thread's step is over.
+    /// Performs the execution thread's step, whose simulated duration has passed.
     pub(super) fn worked(&mut self, end: End) -> Check {
         if self.dies(end) {
             return Ok(());
@@ -112,7 +112,7 @@ impl World<'_> {
         self.work(end)
     }
 
-    /// Brings the clocks and the faults of an application and its disk up to date.
+    /// Updates the clocks and faults that a node's application and disk see during the next call.
     pub(super) fn prepare_call(&self, node: usize) {
         let known = &self.nodes[node];
         known.disk.set_now(self.now.since(Instant(0)));
@@ -164,7 +164,7 @@ impl World<'_> {
         self.work(end)
     }
 
-    /// Checks what the node has done with its application, and carries its events to the loop.
+    /// Checks the node's calls to its application, and delivers the resulting events to the loop.
     pub(super) fn check_calls(&mut self, end: End) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         for call in process.machine.take_calls() {
@@ -250,7 +250,7 @@ impl World<'_> {
         let is_excused = |process: &Process| {
             process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
         };
-        // A checkpoint that waits for an agreed digest gives way to the next one [V7-58].
+        // A checkpoint that waits for an agreed digest is abandoned when the next one is due [V7-58].
         let gives_way =
             |process: &Process| process.state.order.lock().stands_at_save() || process.state.differs();
         let may_fail = may_fail
@@ -285,10 +285,10 @@ impl World<'_> {
         )
         .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
         let digest = match StoredPosition::pointer_in(&mut reader) {
-            // Whoever has the state that it points to needs none of the log up to its decree.
+            // This checkpoint only points to a state on disk, so the history supplies the digest.
             Ok(Some(pointer)) => self.checker.history.state_after(pointer.decree),
             _ if reader.header().state_saved => process.machine.digest_of(&mut reader),
-            // That of a first member set holds no state [STOR-52].
+            // The checkpoint that records the first members holds no state [STOR-52].
             _ => Some(App::default().digest()),
         };
         self.checker.checkpoint(node, decree, &reader, digest)

@@ -1,12 +1,12 @@
 //! The profile `belonging`: who counts as a member of a set, and of which history.
 //!
-//! The main `World` takes a node, its id and its address for one thing, and knows a single history. Here processes listen at
-//! addresses, ids may occur twice, and histories form a tree. The driver only moves bytes and time. It injects each slip at a drawn
-//! time, whatever the members know by then, and afterwards decides from its own account whether anybody could have noticed.
+//! In the main `World`, a node has one fixed id and address, and there is a single history. Here processes listen at addresses, ids may
+//! occur twice, and histories form a tree. The driver only moves bytes and time. It injects each *slip*, an operator's mistake, at a random
+//! time, and afterwards decides from its own records whether any member could have noticed.
 //!
 //! | file | duty |
 //! |---|---|
-//! | `scenario.rs` | what a seed means |
+//! | `scenario.rs` | what a seed determines |
 //! | `hosts.rs`, `network.rs`, `transfers.rs` | processes and their clients; connections; the learn port |
 //! | `slips.rs`, `changes.rs` | what the operator does |
 //! | `histories.rs`, `account.rs` | the tree of states; what was lost, and who could know |
@@ -15,9 +15,9 @@
 //! | rule | broken when |
 //! |---|---|
 //! | lost request | a request is acknowledged in a history that lacks an acknowledged one |
-//! | two histories | the same, while a member with the other history still admits requests |
-//! | stale leader | the same, for requests that were acknowledged since all machines were restored |
-//! | own history | a member acknowledges its own history 10 s after a serving member has reached it |
+//! | two histories | a request is lost in that way, while a member with the other history still admits requests |
+//! | stale leader | a request is lost in that way, and it was acknowledged since all machines were restored |
+//! | own history | a member still acknowledges requests in its own fork 10 s after a serving member has connected to it |
 //! | ready and different | two members are ready with different states for one decree, after 15 s of contact |
 //! | foreign data, foreign identity | a member applies a request of another set, or takes the identity of that set |
 //! | no service, no fail-over | a majority that has lost nothing does not serve after the slips, or after the death of its primary |
@@ -55,13 +55,13 @@ use scenario::{Scenario, Step};
 use slips::Snapshot;
 use transfers::Fetch;
 
-/// The pause between two looks of the checks, and between two attempts to reach an absent peer.
+/// The pause between two rounds of checks, and between two attempts to reach an absent peer.
 const LOOK: Duration = Duration::from_millis(200);
 
 enum Event {
     Step(Step),
     Turn(RunId),
-    /// A message arrives on a connection: at the process that has accepted it, or else at the one that has opened it.
+    /// A message arrives on a connection: at the acceptor if `is_forward`, and otherwise at the opener.
     Deliver {
         connection: u64,
         is_forward: bool,
@@ -69,9 +69,9 @@ enum Event {
     },
     Close(u64),
     Serve(Box<Fetch>),
-    /// The next stage of the change with this index.
+    /// The change with this index takes its next stage.
     Change(usize),
-    /// The next file of the snapshot with this number.
+    /// The next file of the snapshot with this number is copied.
     CopyFile(usize),
     Client,
     Look,
@@ -83,14 +83,14 @@ struct Driver<'a> {
     trace: Trace<'a>,
     counts: Counts,
     now: Instant,
-    /// By their time, and then in the order in which they were planned.
+    /// The pending events, ordered by time, and then by the order in which they were planned.
     events: BTreeMap<(Instant, u64), Event>,
     planned: u64,
     hosts: Vec<Host>,
     network: Network,
     changes: Vec<Change>,
     snapshots: BTreeMap<usize, Snapshot>,
-    /// The clients write nothing before.
+    /// The clients write nothing before this time.
     quiet_until: Instant,
     histories: Histories,
     account: Account,
@@ -191,7 +191,7 @@ fn simulate_scenario(scenario: &Scenario, print: Option<Printer<'_>>) -> Outcome
     }
 }
 
-/// The incidents of a failing seed without which it does not break the same rule.
+/// The steps of the incidents that a failing seed needs in order to break the same rule.
 pub(super) fn shrink(seed: u64) -> Option<Vec<String>> {
     let mut scenario = Scenario::new(seed);
     let rule = simulate_scenario(&scenario, None).violation?.rule;

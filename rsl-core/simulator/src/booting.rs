@@ -1,4 +1,4 @@
-//! A node's machine starts its replica: the faults of a start, and what the operator does when it fails.
+//! A node starts its replica: the faults during a start, and what the operator does when the start fails.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl World<'_> {
         self.count_deleted_files(node);
         let healed = self.is_healed();
         if self.awaits_call(node) && self.rng.chance(if healed { 950 } else { 700 }) {
-            // Healing starts all that are down.
+            // Before the healing no retry is needed, because the healing starts every node that is down.
             if healed {
                 self.after(Duration::from_millis(500), Event::Start(node));
             }
@@ -39,7 +39,7 @@ impl World<'_> {
         let is_listed = self.gets_founding_list(node);
         let known = &mut self.nodes[node];
         known.disk.set_now(self.now.since(Instant(0)));
-        // A power failure in the middle of an old restart is left out: what that had begun to overwrite is lost [HARD-371].
+        // No power failure during a legacy restart: the legacy library would lose the records that it had begun to overwrite [HARD-371].
         if !healed && !is_legacy && self.rng.chance(40) {
             known.disk.arm(self.rng.below(12));
         }
@@ -47,7 +47,7 @@ impl World<'_> {
             !healed && self.rng.chance(if can_spare { 150 } else { 20 }) && (can_spare || !is_legacy);
         let refused_loads = if fails_to_load { self.rng.pick(&[1, 1, u32::MAX]) } else { 0 };
         known.has_refused = fails_to_load;
-        // The old library may give up files for it.
+        // The legacy library may discard files when the application refuses a checkpoint.
         known.has_suffered |= fails_to_load && is_legacy;
         if !self.plan.models.contains(&true) && self.rng.chance(100) {
             known.disk.clean(self.now.since(Instant(0)));

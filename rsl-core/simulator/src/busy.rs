@@ -6,8 +6,8 @@ use super::plan::{Fault, Plan, Profile, Weather};
 use super::trace::Trace;
 use super::world::World;
 
-/// For all of the run one member has a disk that takes up to 1.5 s for a sync, and another one executes slowly; the primary is one
-/// of them now and then. No primary steps down, and there is one election at most after the first [HARD-323].
+/// Throughout the run, one member's syncs take up to 1.5 s, and another member executes slowly. Either may be the primary. No primary steps
+/// down, and a run has fewer than two elections on average [HARD-323].
 #[test]
 fn a_busy_primary_stays_in_office() {
     let (mut runs, mut promotions) = (0, 0);
@@ -18,7 +18,7 @@ fn a_busy_primary_stays_in_office() {
         }
         plan.weather = Weather::FAIR;
         (plan.frail, plan.liar) = (Vec::new(), None);
-        // Longer than a sync, as everywhere: a heartbeat in time is what keeps the others from an election.
+        // The delay must exceed a sync, as in any real set, because only punctual heartbeats keep the others from starting an election.
         plan.settings.election_delay = plan.settings.election_delay.max(Duration::from_secs(4));
         plan.settings.vote_max_outstanding_interval = Duration::from_secs(480);
         let lasts = Duration::from_millis(900);

@@ -1,4 +1,4 @@
-//! What must hold, watched from outside: what replicas send, log, execute, promise, and find again after a restart.
+//! The safety rules, checked from outside: what replicas send, log, execute, promise, and find again after a restart.
 
 mod restart;
 
@@ -55,7 +55,7 @@ struct Facts {
     pending: VecDeque<Pending>,
     /// Vote records known to be durable.
     durable: BTreeSet<(Decree, Ballot)>,
-    /// Those among them that no linked vote has replaced.
+    /// The durable votes that no linked vote has replaced.
     kept: BTreeSet<(Decree, Ballot)>,
     /// The highest ballot known to be durable.
     promised: Ballot,
@@ -63,32 +63,32 @@ struct Facts {
     held: (Position, u64),
     /// Values of the votes of this replica by position.
     values: BTreeMap<(Decree, Ballot), u64>,
-    /// The highest ballot it ever spoke for.
+    /// The highest ballot that the replica has promised or acknowledged.
     spoken: Ballot,
-    /// The newest vote it acknowledged, whether that was linked, and its configuration.
+    /// The newest vote that the replica has acknowledged, whether that vote was linked, and its configuration.
     acked: Position,
     acked_linked: bool,
     acked_in: u32,
-    /// The configuration that an old replica has entered in a turn whose appends are not durable yet, and its size.
+    /// The number and size of a configuration that the replica has entered. For a legacy replica, the check waits for its appends.
     entered: Option<(u32, usize)>,
-    /// Tokens of this run that have not ended, with what had been acknowledged before they were given out.
+    /// The open requests of this run by token, each with the highest decree that had been answered when it was submitted.
     tokens: BTreeMap<u64, Decree>,
-    /// It has acknowledged a vote in this run.
+    /// The replica has acknowledged a vote since its start.
     has_voted: bool,
-    /// The last decree that was chosen with an acknowledgement which it has lost, until it votes again.
+    /// After a loss of data: the last decree that was chosen with the replica's help. Its next acknowledgement resets this.
     owed: Decree,
-    /// The configuration of the last acknowledgement that it has lost, and who has told it a status since.
+    /// After a loss of data: the configuration of the last lost acknowledgement, and the nodes whose status has arrived since.
     forgot_in: u32,
     heard: BTreeSet<usize>,
-    /// The last chosen decree at that time.
+    /// The last chosen decree at the time of that loss.
     forgot_at: Decree,
 }
 
 impl Facts {
-    /// A vote record is durable.
+    /// Records that a vote is durable.
     fn keep(&mut self, vote: &Vote) {
         if vote.is_linked() {
-            // It replaces those of its decree and after it.
+            // A linked vote replaces all votes from its decree on.
             self.kept.split_off(&(vote.decree(), Ballot::EMPTY));
         }
         self.kept.insert((vote.decree(), vote.ballot()));
@@ -96,7 +96,7 @@ impl Facts {
     }
 }
 
-/// Watches a run.
+/// Checks the safety rules throughout a run.
 #[derive(Debug)]
 pub(super) struct Checker {
     pub(super) history: History,
@@ -105,18 +105,18 @@ pub(super) struct Checker {
     facts: Vec<Facts>,
     /// Requests acknowledged to clients.
     acknowledged: Vec<Vec<u8>>,
-    /// Forwarded requests of which a replica has said that they are never executed.
+    /// Forwarded requests that a replica has reported as never to be executed.
     refused: Vec<Vec<u8>>,
     pub(super) aborted: u64,
     /// The highest decree that a client has got an answer from.
     pub(super) answered: Decree,
-    /// Which nodes are the model of the old library.
+    /// Which nodes run the model of the legacy library at present.
     models: Vec<bool>,
-    /// Cookies that an old replica delivered twice.
+    /// Cookies that a legacy replica delivered twice.
     pub(super) doubled: u64,
-    /// Restarts of old replicas that would have forgotten a promise or a vote, or that die of an assertion.
+    /// Restarts of legacy replicas that would have forgotten a promise or a vote, or that fail an assertion.
     pub(super) forgotten: u64,
-    /// Logs of old replicas that did not start before an operator had cut the remains of a torn record off.
+    /// Starts of legacy replicas that failed until an operator had cut a torn record off the log.
     pub(super) repaired: u64,
 }
 
@@ -176,7 +176,7 @@ impl Checker {
         self.facts[node].acked_in
     }
 
-    /// The decree of that vote.
+    /// The decree of the newest vote that a replica has acknowledged and not lost.
     pub(super) fn acknowledged_by(&self, node: usize) -> Decree {
         self.facts[node].acked.decree
     }
@@ -186,7 +186,7 @@ impl Checker {
         self.facts[node].kept.last().map_or(Decree::ZERO, |(decree, _)| *decree)
     }
 
-    /// A replica acts as a voter that holds the votes up to `decree`. Others rely on it for what was chosen with its help.
+    /// Checks a replica that tells others that its log ends at `decree`: the log must include all that was chosen with its help.
     fn speaks_for(&self, node: usize, decree: Decree) -> Check {
         let owed = self.facts[node].owed;
         if decree < owed {
@@ -196,7 +196,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A replica asks for an append; `own`: a vote it proposes itself.
+    /// Checks a record that a replica appends. `own` says that it is a vote which the replica itself proposes.
     pub(super) fn appended(&mut self, node: usize, seq: AppendSeq, record: &Record, own: bool) -> Check {
         let facts = &mut self.facts[node];
         if let Record::Vote(vote) = record {
@@ -223,7 +223,7 @@ impl Checker {
             }
         }
         if let Record::Decision(header) = record {
-            // What follows begins a configuration.
+            // The next vote begins a new configuration.
             let facts = &mut self.facts[node];
             facts.held = (Position::new(header.decree.next(), Ballot::EMPTY), 0);
         }
@@ -231,7 +231,7 @@ impl Checker {
         Ok(())
     }
 
-    /// An old replica waits for each of its writes: as the sole member it may propose twice in a turn.
+    /// Counts the pending votes of a sole legacy member as acknowledged. It waits for each write, so it may propose twice in a turn.
     fn settle_sole(&mut self, node: usize, configuration: u32) -> Check {
         if !self.models[node] || self.history.majority(configuration) > 1 {
             return Ok(());
@@ -246,7 +246,7 @@ impl Checker {
         keys.into_iter().try_for_each(|key| self.acked(node, key))
     }
 
-    /// Everything up to `through` is on stable storage.
+    /// Records that the appends up to `through` are on stable storage.
     pub(super) fn flushed(&mut self, node: usize, through: AppendSeq) -> Check {
         while let Some(pending) = self.facts[node].pending.pop_front_if(|pending| pending.seq <= through) {
             let facts = &mut self.facts[node];
@@ -261,13 +261,13 @@ impl Checker {
         self.check_entered(node)
     }
 
-    /// A replica works in a configuration of so many members [PROTO-141].
+    /// Checks that a replica enters a configuration with the decided number of members [PROTO-141].
     pub(super) fn entered(&mut self, node: usize, number: u32, members: usize) -> Check {
         self.facts[node].entered = Some((number, members));
         self.check_entered(node)
     }
 
-    /// An old replica waits within a turn, for instance as the sole member for its own vote. The model waits after the turn.
+    /// Checks the entered configuration, for a legacy replica only after its appends: the real one waits for them within the turn.
     fn check_entered(&mut self, node: usize) -> Check {
         let facts = &mut self.facts[node];
         let waits = self.models[node] && !facts.pending.is_empty();
@@ -293,7 +293,7 @@ impl Checker {
         self.history.acked(member(node), key, value)
     }
 
-    /// A message leaves a replica.
+    /// Checks a message that a replica sends.
     pub(super) fn sent(&mut self, node: usize, message: &Message) -> Check {
         match Named::from(message.clone()) {
             Named::Chosen(header, chosen) | Named::Heartbeat(header, Heartbeat { chosen, .. }) => {
@@ -304,7 +304,7 @@ impl Checker {
             Named::Unknown(_) => {
                 return Err(Violation::new("WIRE-62", format!("node {node} sends {message:?}")));
             }
-            // These count for no decree.
+            // These messages count towards no majority for a decree.
             Named::VoteLearned(_)
             | Named::HeartbeatResponse(..)
             | Named::Forward(..)
@@ -330,7 +330,7 @@ impl Checker {
                     | Message::PrepareAccepted(_)
             );
             let text = || format!("node {node} sends {:?}", message.kind());
-            // An operator may put legacy back before the directory knows of the change. Nobody must count it then.
+            // A member may be swapped back to legacy before its directory says that it is non-voting. The others must then ignore it.
             let is_wrong = counts && !self.is_legacy(node);
             return if is_wrong { Err(Violation::new("non-voting", text())) } else { Ok(()) };
         }
@@ -361,13 +361,13 @@ impl Checker {
         }
     }
 
-    /// Forwarded requests end without an execution here.
+    /// Records the forwarded requests that a replica has given back as certainly not executed.
     pub(super) fn returned(&mut self, writes: &[(Write, Fate)]) {
         let refused = writes.iter().filter(|(_, fate)| *fate != Fate::Unknown);
         self.refused.extend(refused.map(|(write, _)| write.payload.to_vec()));
     }
 
-    /// A node has called its application, in a restart or afterwards. Every state is that of the history [PROTO-12] [PROTO-24].
+    /// Checks a node's call to its application, in a restart or afterwards: each state must match the history [PROTO-12] [PROTO-24].
     pub(super) fn called(&mut self, node: usize, call: &Call) -> Check {
         match call {
             Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
@@ -388,14 +388,14 @@ impl Checker {
         }
     }
 
-    /// An answer is true when it leaves.
+    /// Checks that a status response is true when it is sent.
     fn sent_status(&self, node: usize, response: &StatusResponse) -> Check {
         // A consistent read counts the answers of these roles.
         if [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32).contains(&response.state)
         {
             self.speaks_for(node, response.header.decree)?;
         }
-        // This age means that the newest vote is chosen [V7-29].
+        // This special age claims that the newest vote is chosen [V7-29].
         if response.last_received_ago == i64::MIN {
             self.history.said_chosen(response.header.position())?;
         }
@@ -440,7 +440,7 @@ impl Checker {
             let text = format!("node {node} promises {}, durable is {}", asked.ballot, facts.promised);
             return Err(Violation::new("PROTO-15", text));
         }
-        // Among linked votes the ballot counts first.
+        // Linked votes are ordered by ballot first, and by decree second.
         let is_linked = promise.vote.is_linked();
         let are_linked = is_linked && facts.acked_linked;
         let order = |position: Position| {
@@ -462,7 +462,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A checkpoint has appeared on a replica [PROTO-24].
+    /// Checks a new checkpoint of a replica [PROTO-24].
     pub(super) fn checkpoint(
         &self,
         node: usize,
@@ -486,7 +486,7 @@ impl Checker {
         self.history.is_state_after(decree, digest).or_else(fail)
     }
 
-    /// A save is asked for: the vote behind the state must be durable here [XFER-34].
+    /// Checks that the vote after the saved state is durable at this replica when a save begins [XFER-34].
     pub(super) fn saving(&self, node: usize, next_vote: &Vote) -> Check {
         let position = next_vote.position();
         let durable = &self.facts[node].durable;
@@ -496,13 +496,13 @@ impl Checker {
         Err(Violation::new("XFER-34", format!("node {node} saves with {position}, which is not durable")))
     }
 
-    /// A token is given to an engine.
+    /// Records that a request with this token was submitted to a node.
     pub(super) fn issued(&mut self, node: usize, token: u64) {
         self.facts[node].tokens.insert(token, self.answered);
     }
 
-    /// A request has been executed on behalf of its client, in `decree`: behind everything that was answered before it
-    /// was submitted, so that the order of the decrees is one the clients could have seen.
+    /// Records that a client's request was executed in `decree`. Linearizability demands that this decree follows every decree that was
+    /// answered before the request was submitted.
     pub(super) fn ended_well(
         &mut self,
         node: usize,
@@ -540,14 +540,14 @@ impl Checker {
             return Ok(before);
         }
         if self.models[node] {
-            // Aborted, then executed when the same replica wins again [HARD-331].
+            // A legacy replica can abort a request, and still execute it when it wins again [HARD-331].
             self.doubled += 1;
             return Ok(Decree::ZERO);
         }
         Err(Violation::new("DEC-12", format!("token {token} of node {node} ends twice")))
     }
 
-    /// A replica has ended in good order: no token may be left [PROTO-168].
+    /// Checks that a replica leaves no request open after an orderly stop [PROTO-168].
     pub(super) fn ended(&mut self, node: usize) -> Check {
         let left = std::mem::take(&mut self.facts[node].tokens);
         match left.first_key_value() {
@@ -559,8 +559,8 @@ impl Checker {
         }
     }
 
-    /// A client that has seen everything up to `answered` reads the state of a replica behind `executed`. True when that
-    /// is new enough for it; then it has seen this state, too.
+    /// Checks a read of a replica's state after decree `executed`. Returns false if that state is older than `answered`, which the client
+    /// has already seen. Otherwise `answered` advances to it.
     pub(super) fn read(
         &mut self,
         node: usize,
@@ -576,7 +576,7 @@ impl Checker {
         Ok(true)
     }
 
-    /// At the end: everything that was acknowledged is in the history.
+    /// Checks at the end of a run that the history has every acknowledged request, and no refused one.
     pub(super) fn finish(&self) -> Check {
         if let Some(request) = self.refused.iter().find(|request| self.history.contains_request(request)) {
             return Err(Violation::new("forwarding", format!("{request:?} is executed after its refusal")));

@@ -17,7 +17,7 @@ use rsl_core_protocol::types::Decree;
 /// A client that is told to try again does so after this time.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The call with which a service on the core of `Replicated` is given a payload.
+/// The call by which a client submits a payload to a service on the core of `Replicated`.
 #[derive(Clone, Copy)]
 pub(super) enum Way {
     Plain,
@@ -78,7 +78,7 @@ impl World<'_> {
         self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
     }
 
-    /// The bytes of the next request. `self.requests` is its token. `None` while the member hears too few clocks.
+    /// The bytes of the next request, whose token is `self.requests`. `None` while the member knows too few clocks to set its time.
     pub(super) fn request(&mut self, end: End, way: Way) -> Result<Option<Bytes>, Violation> {
         let payload = self.payload();
         self.envelope(end, payload, way)
@@ -115,7 +115,7 @@ impl World<'_> {
         .map(Some)
     }
 
-    /// Gives a replica the newest request. Returns whether it is accepted.
+    /// Submits the newest request to a replica. Returns whether the replica accepts it.
     pub(super) fn submit(&mut self, end: End, payload: Bytes, grouping: Grouping) -> bool {
         let (token, skips_batching) = (self.requests, self.plan.node.skips_batching);
         let Some(process) = self.process(end) else { return false };
@@ -139,7 +139,7 @@ impl World<'_> {
         true
     }
 
-    /// Gives any member the newest request.
+    /// Submits the newest request to any member, which forwards it to the primary.
     pub(super) fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
         let (token, until) = (self.requests, self.now + timeout);
         let Some(process) = self.process(end) else { return };
@@ -153,7 +153,7 @@ impl World<'_> {
         }
     }
 
-    /// Returns whether a primary has accepted the request.
+    /// Submits a request that begins with `start` and `argument` to a primary. Returns whether one has accepted it.
     pub(super) fn submit_special(&mut self, start: &[u8], argument: &[u8]) -> bool {
         let open = self.open();
         if open.is_empty() {
@@ -162,12 +162,12 @@ impl World<'_> {
         let end = self.rng.pick(&open);
         self.requests += 1;
         let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
-        // Another request will show a wrong time too.
+        // A violation about a wrong time is dropped here, because an ordinary request will reveal it too.
         let request = self.envelope(end, payload, Way::Plain).ok().flatten();
         request.is_some_and(|request| self.submit(end, request, Grouping::Batched))
     }
 
-    /// A request ends without its answer. The core of `Replicated` decides whether it is sent again.
+    /// Handles a request that ends without an answer. The core of `Replicated` decides whether it is sent again.
     pub(super) fn aborted(&mut self, end: End, token: u64, why: Refused) -> Check {
         if Cookie(token).is_none() {
             // It was a request of the library itself.
@@ -185,7 +185,7 @@ impl World<'_> {
         self.forward(end, request, timeout);
     }
 
-    /// Wakes the thread of the alarm if its time has changed.
+    /// Wakes the alarm thread if the time of the alarm has changed.
     pub(super) fn watch_alarm(&mut self, end: End) {
         let now = self.now;
         let Some(process) = self.process(end) else { return };
@@ -195,7 +195,7 @@ impl World<'_> {
         }
     }
 
-    /// The thread of the alarm wakes. A later change of its time has replaced every earlier plan.
+    /// Runs the alarm thread, unless a later change of the alarm has superseded the wake-up at `planned`.
     pub(super) fn ring_alarm(&mut self, end: End, planned: rsl_core_protocol::types::Instant) {
         let (now, wall) = (self.now, self.checker.population.wall_time(end.node, self.now));
         let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
@@ -210,8 +210,8 @@ impl World<'_> {
         }
     }
 
-    /// The client reads from any replica that is new enough for what it has seen: it sees what the history says, and
-    /// never goes back. It may also begin a read that must see everything that anybody has seen before [PROTO-180] [PROTO-183].
+    /// A client reads from a random replica, if that is not older than what the client has seen. The state must match the history. The
+    /// client may also begin a consistent read [PROTO-180] [PROTO-183].
     fn read(&mut self) -> Check {
         let node = self.rng.index(self.nodes.len());
         let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) else { return Ok(()) };
@@ -231,7 +231,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Begins a read that must see everything that anybody has seen before.
+    /// Begins a consistent read, which must see every decree that any replica has executed so far.
     pub(super) fn begin_read(&mut self, end: End) {
         self.consistent_reads += 1;
         let (read, seen) = (ReadToken(self.consistent_reads), self.checker.history.last_executed());
@@ -241,7 +241,7 @@ impl World<'_> {
         self.give(end, EngineEvent::Read(read));
     }
 
-    /// Checks the decree that a replica has found for its reads up to `last`.
+    /// Checks the read index that a replica has found for its reads up to `last`.
     pub(super) fn index_reads(&mut self, end: End, ReadToken(last): ReadToken, decree: Decree) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let later = process.reads.split_off(&ReadToken(last + 1));
@@ -255,7 +255,7 @@ impl World<'_> {
         self.answer_reads(end)
     }
 
-    /// Answers the consistent reads whose decree the node calls executed.
+    /// Answers the consistent reads whose read index the node reports as executed.
     pub(super) fn answer_reads(&mut self, end: End) -> Check {
         while let Some(process) = self.process(end)
             && let Some((_, seen)) =

@@ -1,6 +1,6 @@
-//! What happened how often in a run.
+//! The event counters of a run.
 
-/// What happened how often.
+/// How often each kind of event happened in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Engine turns.
@@ -9,11 +9,11 @@ pub struct Counts {
     pub messages: u64,
     /// Replicas started.
     pub starts: u64,
-    /// Replicas that died, by kill or power failure, at any moment.
+    /// Ends of a process: by a kill, a power failure or an orderly stop, or during its start.
     pub crashes: u64,
-    /// Faults other than crashes.
+    /// Faults of the plan that came due before the healing, crashes included.
     pub faults: u64,
-    /// Decrees executed first.
+    /// The highest decree that any replica has executed.
     pub decrees: u64,
     /// Requests in the history.
     pub requests: u64,
@@ -23,17 +23,17 @@ pub struct Counts {
     pub aborted: u64,
     /// Promotions.
     pub promotions: u64,
-    /// Vote transfers that brought something.
+    /// Fetches of votes that returned data.
     pub learned: u64,
     /// Checkpoints saved.
     pub saved: u64,
-    /// Checkpoints copied.
+    /// Checkpoints and states copied from another member.
     pub copied: u64,
     /// Replicas that restarted to load a copied checkpoint.
     pub reloads: u64,
-    /// Primaries that gave up when told to.
+    /// Primaries that stepped down on request.
     pub relinquished: u64,
-    /// Replicas that were ended in good order.
+    /// Replicas that the operator stopped in an orderly way.
     pub unloaded: u64,
     /// Checkpoints copied for the application.
     pub installed: u64,
@@ -43,37 +43,37 @@ pub struct Counts {
     pub logs: u64,
     /// Stored pages that were damaged.
     pub harmed: u64,
-    /// Starts that a damaged disk did not allow.
+    /// Starts that were refused because of damaged or lost files, a rejected checkpoint, or a store that did not fit.
     pub refused: u64,
-    /// Replicas that started without a part of their history, to learn it anew.
+    /// Replicas that started with a gap in their history, which they had to fetch again.
     pub relearned: u64,
     /// Replicas that started with a damaged log.
     pub repaired: u64,
-    /// Disks that were lost, as a whole or their log files alone.
+    /// Losses of a whole directory or of log files, and returns of an old directory.
     pub lost: u64,
     /// New sets that an operator has made from copies of directories.
     pub new_sets: u64,
-    /// Those of them that were restored from a backup and the logs after it.
+    /// New sets that were restored from a backup and the logs after it.
     pub cuts: u64,
-    /// Runs that ended beyond the fault model, where the set may stop.
+    /// Runs that ended beyond the fault model, where the set need not serve.
     pub beyond: u64,
-    /// Members that stayed down while the others had to make progress.
+    /// Members that stayed down or broken while the others had to make progress.
     pub absent: u64,
-    /// Replicas of ours that came to know the identity of their set.
+    /// Updates of a replica's announcement that carry a settled identity of its set.
     pub settled: u64,
     /// Reads at any replica.
     pub reads: u64,
-    /// Reads that had to see everything before them.
+    /// Consistent reads that were answered.
     pub consistent: u64,
-    /// Models that died of an assertion of the old library.
+    /// Legacy replicas that died of a failed assertion.
     pub legacy_deaths: u64,
-    /// Cookies that a model delivered twice.
+    /// Cookies that a legacy replica delivered twice.
     pub legacy_cookies: u64,
-    /// Models that an operator had to restart, because they came no further in a healed cluster.
+    /// Legacy replicas that an operator had to restart, because they made no progress in a healed cluster.
     pub legacy_restarts: u64,
-    /// Restarts of models that would have forgotten a promise or a vote, or that die of an assertion.
+    /// Restarts of legacy replicas that would have forgotten a promise or a vote, or that fail an assertion.
     pub legacy_forgets: u64,
-    /// Restarts of models that found the remains of a torn record.
+    /// Restarts of legacy replicas that found the remains of a torn record.
     pub legacy_remains: u64,
     /// Faults that were drawn and not injected.
     pub skipped: u64,

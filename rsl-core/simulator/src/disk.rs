@@ -1,7 +1,7 @@
-//! A replica's disk: a [`MemDisk`], the random choices of its power failures, and an account of the damage that was done to it.
+//! A replica's disk: a [`MemDisk`], the random effects of its power failures, and a record of the damage that was done to it.
 //!
-//! Of the bytes added to a file since its last sync any prefix may survive a power failure, of those written over others any pages;
-//! of the name changes since the last sync of a directory any prefix may survive. What a disk must not do and does: `damage.rs`.
+//! A power failure keeps any prefix of the bytes that were appended to a file since its last sync, any of the overwritten pages, and any
+//! prefix of a directory's unsynced name changes. `damage.rs` adds the faults that a correct disk never has.
 
 mod copy;
 mod damage;
@@ -23,7 +23,7 @@ pub(super) use place::ByPath;
 use rsl_core_storage::mem::{Content, PowerFailure, State};
 use rsl_core_storage::{DirEntry, DirLock, Disk, DiskFile, LockError, MemDisk, OpenMode};
 
-/// What a processor writes back at once.
+/// The unit in which a processor writes to persistent memory.
 const CACHE_LINE: usize = 64;
 
 /// How a replica's machine ends.
@@ -42,7 +42,7 @@ pub(super) struct SimDisk {
     condition: Arc<Mutex<Condition>>,
 }
 
-/// All of a disk, as it was.
+/// A complete copy of a disk at one moment.
 #[derive(Debug)]
 pub(super) struct Kept(State, Condition);
 
@@ -50,14 +50,14 @@ pub(super) struct Kept(State, Condition);
 struct Condition {
     /// This directory is in persistent memory.
     memory: Option<PathBuf>,
-    /// The next power failure leaves holes in what was not synced.
+    /// The next power failure leaves holes in unsynced data.
     holes: bool,
     /// What is wrong with the stored bytes.
     wounds: Vec<damage::Wound>,
     has_been_harmed: bool,
     /// How often a file was opened or a directory was listed.
     uses: u64,
-    /// What the path of the member directory leads to instead.
+    /// What the path of the member directory leads to after that directory was moved away.
     stand_in: Option<MemDisk>,
 }
 
@@ -68,27 +68,27 @@ impl SimDisk {
         disk
     }
 
-    /// What is on it now, for [`put_back`](SimDisk::put_back).
+    /// Copies the present contents, for [`put_back`](SimDisk::put_back).
     pub(super) fn keep(&self) -> Kept {
         Kept(self.state().clone(), self.condition.lock().clone())
     }
 
-    /// Makes everything as it was; nobody uses the disk.
+    /// Restores the kept contents. No process may be using the disk.
     pub(super) fn put_back(&self, kept: Kept) {
         (*self.state(), *self.condition.lock()) = (kept.0, kept.1);
     }
 
-    /// The files of this directory are in persistent memory, which loses what was not flushed line by line.
+    /// Puts this directory in persistent memory, which loses unflushed data by cache lines instead of pages.
     pub(super) fn put_in_memory(&self, directory: &Path) {
         self.condition.lock().memory = Some(directory.to_owned());
     }
 
-    /// It rises with everything that could wait for the device, but for reads of open files.
+    /// Counts the calls that could wait for the device, except reads of open files.
     pub(super) fn uses(&self) -> u64 {
         self.condition.lock().uses + self.changes()
     }
 
-    /// The process that used it is gone.
+    /// Ends the process that used the disk. A power failure also loses unsynced data.
     pub(super) fn crash(&self, crash: Crash, rng: &mut Rng) {
         self.condition.lock().stand_in = None;
         if crash == Crash::Kill {
@@ -137,7 +137,7 @@ impl PowerFailure for RandomFailure<'_> {
     }
 }
 
-/// The pieces of a write that a disk, or persistent memory, writes at once, and where.
+/// Splits a write into the pieces that the device writes atomically, each with its offset.
 fn pages(mut at: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (usize, &[u8])> {
     std::iter::from_fn(move || {
         let (page, rest) = bytes.split_at(bytes.len().min(size - at % size));

@@ -1,4 +1,4 @@
-//! The end of a replica's process: in good order, or by a crash.
+//! The end of a replica's process: an orderly stop, or a crash.
 
 use std::time::Duration;
 
@@ -21,13 +21,13 @@ impl World<'_> {
         }
     }
 
-    /// The replica ends in good order: everything that is left is done, and it is started again.
+    /// Stops a replica in an orderly way: finishes its remaining work, and schedules its restart.
     pub(super) fn stop(&mut self, end: End, reason: &StopReason) -> Check {
         let node = end.node;
         self.trace.note(self.now, &[13, node as u64], || format!("node {node} stops: {reason:?}"));
         let mut down = self.rng.millis(10, 1_000);
         match reason {
-            // A failed assertion that a clause describes: the process is gone, and is started again.
+            // A known assertion failure of the legacy library, which a HARD clause describes. The process dies and is restarted.
             StopReason::Panicked(text) if self.is_legacy(node) && text.contains("HARD-") => {
                 self.counts.legacy_deaths += 1;
                 let down = self.rng.millis(10, 2_000);
@@ -40,7 +40,7 @@ impl World<'_> {
                 self.nodes[node].last_stop = self.rng.chance(500).then(|| reason.clone());
             }
             StopReason::Unloaded => self.counts.unloaded += 1,
-            // The old library fails an assertion.
+            // The legacy library fails an assertion when it cannot write its log.
             StopReason::LogFailed(why) if self.is_legacy(node) => return self.die_of_disk(end, why),
             StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
             StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
@@ -51,19 +51,19 @@ impl World<'_> {
         }
         let (now, mut actions) = (self.now, Vec::new());
         let Some(process) = self.process(end) else { return Ok(()) };
-        // Requests that skip the admission are among these.
+        // The mailbox may hold requests that have bypassed the batching, and each of them needs an answer.
         for event in std::mem::take(&mut process.mailbox) {
             process.node.handle(process.clock.shows(now), event, &mut actions);
         }
         process.node.end(process.clock.shows(now), reason, &mut actions);
         self.perform(end, actions)?;
-        // The end does not wait for a disk that hangs.
+        // A stop does not wait for a disk that hangs, so some stops leave their writes unfinished.
         if self.rng.chance(700) {
             while let Some(Ok(_)) = self.end_write(end)? {
                 self.begin_write(end)?;
             }
             if let Some(process) = self.process(end) {
-                // On a broken disk the restart does it.
+                // If the disk is broken, the next start cleans up the log instead.
                 let _ = process.log.close(process.files.directory());
             }
         }
@@ -72,7 +72,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Lets the execution run out, and delivers the last notifications.
+    /// Runs the remaining execution steps, and delivers the last notifications.
     fn make_last_calls(&mut self, end: End) -> Check {
         if let Some(Work::Step(step)) = self.process(end).and_then(|process| process.work.take()) {
             self.perform_step(end, step)?;
@@ -102,12 +102,12 @@ impl World<'_> {
         Ok(())
     }
 
-    /// The replica is gone; what it was writing reaches the disk in part.
+    /// Ends a process. A write in progress may reach the disk in part. After the healing, the node is down for a second at most.
     pub(super) fn crash(&mut self, node: usize, crash: Crash, down: Duration) {
         self.keep_down(node, crash, if self.is_healed() { down.min(Duration::from_secs(1)) } else { down });
     }
 
-    /// Ends a process for this long, also in a cluster that is healed.
+    /// Like [`crash`](Self::crash), but the node stays down for all of `down` even after the healing.
     pub(super) fn keep_down(&mut self, node: usize, crash: Crash, down: Duration) {
         let Some(end) = self.end(node) else { return };
         self.checker.history.ended(member(node));
@@ -125,7 +125,7 @@ impl World<'_> {
                 process.machine.executor().save_snapshot(*save, &*process.files);
             }
         }
-        // A store may keep what is not synced in the memory of its process.
+        // Even a kill can lose unsynced writes, because a store may buffer them in its process.
         if crash == Crash::Power || self.rng.chance(500) {
             known.store.crash(&mut self.rng);
         }
@@ -150,7 +150,7 @@ impl World<'_> {
         self.start_after(node, down);
     }
 
-    /// Starts a node later. A machine that has failed once is likely to fail again.
+    /// Schedules the start of a node. Another fault may follow there, because a machine that has failed is likely to fail again.
     pub(super) fn start_after(&mut self, node: usize, down: Duration) {
         self.after(down, Event::Start(node));
         if !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {

@@ -1,4 +1,4 @@
-//! After everything has healed, every member acknowledges votes, reports to the others, reads, forwards, and can take over. Learning alone is not enough.
+//! The last phase: every healed member must be ready, report to the others, read, forward, and take over. Catching up is not enough.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use rsl_core_protocol::types::{Decree, Instant};
 /// The longest time between two reports of an idle member with a slow clock, in microseconds.
 const REPORTS: u64 = 13_000_000;
 
-/// What one member has to show.
+/// The task that one member has to complete, and its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Examination {
     node: usize,
@@ -21,9 +21,9 @@ pub(super) struct Examination {
     /// When the task was set, and when it was last given to the member.
     since: Instant,
     given_at: Option<Instant>,
-    /// The last decree when the task was set.
+    /// The last chosen decree when the task was set.
     chosen: Decree,
-    /// The last write that it was given.
+    /// The token of the last write that the member was given.
     token: u64,
     /// The fewest open requests that the member has had during the task.
     backlog: usize,
@@ -32,7 +32,7 @@ pub(super) struct Examination {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
     BeReady,
-    /// It tells every other member how far its log reaches.
+    /// The member tells every other member how far its log reaches.
     Report,
     Read,
     /// The backlog of requests has to end first, because a forwarded request would be queued after it.
@@ -43,7 +43,7 @@ enum Task {
 
 impl World<'_> {
     pub(super) fn begin_examination(&mut self) {
-        // One that reports wrongly need not work, and can keep others from working.
+        // No examination with a liar: it need not work, and can keep others from working.
         if self.plan.liar.is_some() { self.phase = Phase::Done } else { self.set_task(0, Task::BeReady) }
     }
 
@@ -53,7 +53,7 @@ impl World<'_> {
         self.phase = Phase::Examination(Examination { node, task, since, given_at, chosen, token, backlog });
     }
 
-    /// Whether the task applies to this node under the present primary. `None` while there is none.
+    /// Whether the task applies to this node under the present primary. `None` while there is no primary.
     fn has_task(&self, node: usize, task: Task) -> Option<bool> {
         let primary = self.open().last()?.node;
         let status = self.nodes[primary].process.as_ref()?.core().status();
@@ -116,7 +116,7 @@ impl World<'_> {
     pub(super) fn examine(&mut self, mut examination: Examination) -> Check {
         let Examination { node, task, since, given_at, .. } = examination;
         if self.has_done(&examination) || self.has_task(node, task) == Some(false) {
-            // All do one task before the next, because an election would cure a member that is shut out.
+            // All members do one task before the next begins, because the election of a takeover would cure a member that is shut out.
             match task {
                 _ if node + 1 < self.nodes.len() => self.set_task(node + 1, task),
                 Task::BeReady => self.set_task(0, Task::Report),
@@ -134,12 +134,12 @@ impl World<'_> {
             self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
         }
-        // With enough time, some race lets almost any member in.
+        // The time limit is tight where possible, because given enough time some lucky race admits almost any member.
         // Deleted files are replaced only after the pause that follows a failed save [HARD-361].
         let awaits_save = self.nodes[node].slips.has_deleted_files();
         let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
         let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
-        // A dead connection between secondaries shows only with the next report [V7-43].
+        // Secondaries notice a dead connection between them only at the next report [V7-43].
         let bound = bound + Duration::from_micros(if task == Task::Report { REPORTS } else { 0 });
         // On a slow link, the requests that have piled up may make many long votes.
         let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
@@ -147,7 +147,7 @@ impl World<'_> {
         if self.now.since(since) > bound {
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
-        // A caller tries again, because a member that saves cannot lead, and a write can meet an election.
+        // The task is repeated, because a member that is saving cannot take over, and an election can abort a write.
         let is_due = given_at.is_none_or(|at| self.now.since(at) > self.time_bound(0) / 3);
         if let Some(end) = self.end(node).filter(|_| is_due) {
             self.give_task(end, &mut examination)?;

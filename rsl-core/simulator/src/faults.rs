@@ -107,7 +107,7 @@ impl World<'_> {
             }
             Fault::Relinquish => {
                 for end in self.open() {
-                    // An old primary that is outbid meanwhile is never of use again [HARD-317].
+                    // A legacy primary that sees a higher ballot while it relinquishes never works again [HARD-317].
                     if !self.is_legacy(end.node) {
                         self.command(end, Command::RelinquishPrimary);
                     }
@@ -178,7 +178,7 @@ impl World<'_> {
                 None => {}
             },
             Fault::CopyState { node, source } => return self.copy_state(node, source),
-            // Who has no history of its own yet counts on every other member [HARD-395].
+            // The lie waits until the other first members are sound, because a new directory relies on every member's answer [HARD-395].
             Fault::Misreport { node, .. }
                 if !(0..self.plan.initial).all(|other| other == node || self.is_sound(other)) =>
             {
@@ -189,7 +189,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// May cut a node off before the first messages of its new role have left. Faults at random times seldom meet that moment.
+    /// May block a node's messages right after it changes its role. Faults at random times seldom hit that moment.
     pub(super) fn interrupt(&mut self, node: usize) {
         if self.is_healed() || !self.rng.chance(self.plan.interruptions) {
             return;
@@ -220,7 +220,7 @@ impl World<'_> {
         }
     }
 
-    /// Tells a replica what is allowed again.
+    /// Ends the expired conditions of a node: a full disk, refused saves and declined messages.
     pub(super) fn lift(&mut self, node: usize) {
         let now = self.now;
         let conditions = &self.nodes[node].conditions;
@@ -237,8 +237,8 @@ impl World<'_> {
         }
     }
 
-    /// A primary takes its last request; the operator ends it later. One that has other input to process first may refuse the
-    /// request, and take others when it is primary again.
+    /// Gives a primary its last request, and lets the operator end it later. Only a primary without other pending input qualifies: it might
+    /// otherwise step down, refuse the request, and accept others when it is primary again.
     fn drain(&mut self, lasts: Duration) -> Check {
         let mut open = self.open();
         open.retain(|end| {
@@ -266,7 +266,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// The end of a replica that was drained.
+    /// Ends a replica that has taken its last request.
     pub(super) fn drained(&mut self, end: End) {
         if self.process(end).is_some() {
             let down = self.rng.millis(10, 1_000);
@@ -274,7 +274,7 @@ impl World<'_> {
         }
     }
 
-    /// The operator gives the first members to one of them, again and again until there is a history.
+    /// The operator sends a Bootstrap call to one of the first members, and repeats that until a decree is chosen.
     pub(super) fn bootstrap(&mut self) {
         if self.checker.history.last_chosen() > Decree::ZERO {
             return;

@@ -26,7 +26,7 @@ pub(super) fn value_of(vote: &Vote) -> u64 {
     value
 }
 
-/// A vote that was proposed: its coordinates.
+/// Identifies a proposed vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) configuration: u32,
@@ -46,14 +46,14 @@ struct Proposal {
     value: u64,
     /// Fingerprint of all its bytes [PROTO-6].
     bytes: u64,
-    /// The vote that it is linked to: that is chosen together with it [V7-14].
+    /// The vote to which this one is linked. Choosing this vote chooses that one too [V7-14].
     before: Option<Key>,
-    /// The members it proposes: it ends its configuration once it is chosen [PROTO-23].
+    /// The members that the vote proposes. Once chosen, such a vote ends its configuration [PROTO-23].
     reconfigures: Option<Arc<MemberSet>>,
     acks: BTreeSet<MemberId>,
     /// Acknowledgements of members that have lost their disk since.
     forgotten: BTreeSet<MemberId>,
-    /// Its owner has ended before the vote was durable there, or has lost its disk: nobody counts acknowledgements any more.
+    /// The proposer ended before its own copy was durable, or has lost its disk, so nobody counts acknowledgements any more.
     abandoned: bool,
 }
 
@@ -63,7 +63,7 @@ impl Proposal {
         self.acks.contains(&member) && !self.forgotten.contains(&member)
     }
 
-    /// A vote that is not chosen cannot become so by an acknowledgement that neither its giver nor its owner knows of.
+    /// Drops the lost acknowledgements of an abandoned vote that is not chosen. Nobody knows of them, so they cannot complete a majority.
     fn drop_forgotten(&mut self, majority: usize) {
         if self.abandoned && self.acks.len() < majority {
             self.acks.retain(|member| !self.forgotten.contains(member));
@@ -91,7 +91,7 @@ pub(super) struct History {
     /// Members of each configuration.
     configurations: BTreeMap<u32, Arc<MemberSet>>,
     proposals: BTreeMap<Key, Proposal>,
-    /// The proposals by what a linked vote calls them.
+    /// The proposals, indexed by the link with which a later vote refers to them.
     links: BTreeMap<Link, Key>,
     /// First and last decree proposed under each ballot.
     ballots: BTreeMap<(u32, Ballot), (Decree, Decree)>,
@@ -148,10 +148,10 @@ impl History {
         self.proposals_at(position).any(|proposal| proposal.reconfigures.is_some())
     }
 
-    /// A message says that the vote at this position is chosen.
+    /// Checks the claim that the vote at this position is chosen.
     pub(super) fn said_chosen(&self, position: Position) -> Result<(), Violation> {
         let chosen = self.chosen.get(&position.decree).map(|chosen| chosen.value);
-        // Decree 0 counts as passed from the start.
+        // Decree 0 counts as chosen from the start.
         if position.decree == Decree::ZERO
             || self.proposals_at(position).any(|proposal| Some(proposal.value) == chosen)
         {
@@ -160,7 +160,7 @@ impl History {
         Err(Violation::new("PROTO-19", format!("a message says that {position} is chosen, and it is not")))
     }
 
-    /// A replica works in a configuration: it must have been decided.
+    /// Checks that a configuration which a replica enters was decided, with this number of members.
     pub(super) fn entered(&self, number: u32, members: usize) -> Result<(), Violation> {
         match self.configurations.get(&number).map(|members| members.nodes.len()) {
             Some(known) if known == members => Ok(()),
@@ -188,12 +188,12 @@ impl History {
         self.requests.len()
     }
 
-    /// The owner of a ballot proposes a vote, perhaps again.
+    /// Checks and records a vote that the owner of its ballot proposes, perhaps again.
     pub(super) fn proposed(&mut self, vote: &Vote) -> Result<(), Violation> {
         let key = Key::of(vote);
         let value = value_of(vote);
         let bytes = checksum(vote.encoded());
-        // Nobody has seen what a sole member had proposed and not logged before it ended.
+        // A sole member may replace a proposal that it had not logged before it ended, because nobody has seen that proposal.
         let sole = self.majority(key.configuration) == 1;
         if let Some(known) = self.proposals.get_mut(&key) {
             if sole && known.abandoned && known.acks.is_empty() {
@@ -206,7 +206,7 @@ impl History {
             }
             return Ok(());
         }
-        // With several votes in flight, a deposed primary may propose past an end that a later one has chosen.
+        // With several votes in flight, a deposed primary may propose past the decree at which a later primary has ended the configuration.
         let is_deposed =
             |end| vote.is_linked() && self.chosen.get(end).is_some_and(|end| key.ballot < end.under.ballot);
         if let Some(end) =
@@ -251,14 +251,14 @@ impl History {
         Ok(())
     }
 
-    /// A replica has ended.
+    /// Records that a replica has ended, which abandons the proposals that it had not logged.
     pub(super) fn ended(&mut self, owner: MemberId) {
         let unlogged =
             |key: &Key, proposal: &Proposal| key.ballot.member == owner && !proposal.acks.contains(&owner);
         self.revise(|key, proposal| proposal.abandoned |= unlogged(key, proposal));
     }
 
-    /// A replica has lost its disk.
+    /// Records that a replica has lost its disk, and with it its proposals and acknowledgements.
     pub(super) fn forgotten(&mut self, member: MemberId) {
         self.revise(|key, proposal| {
             proposal.abandoned |= key.ballot.member == member;
@@ -306,9 +306,9 @@ impl History {
         self.proposals.get(key).is_some_and(|proposal| proposal.acks.len() >= majority)
     }
 
-    /// A member has acknowledged a vote, or its owner holds it durably. That counts for the votes of the same ballot that it is
-    /// linked to. It does not count for those of earlier ballots: a later primary may replace them although a majority holds them
-    /// [V7-14].
+    /// Records that a member has acknowledged a vote, or that its proposer holds it durably. This also counts for the
+    /// linked votes of the same ballot. It does not count for those of earlier ballots, which a later primary may replace
+    /// although a majority holds them [V7-14].
     pub(super) fn acked(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
         let Some(proposal) = self.proposals.get(&key) else {
             return Err(Violation::new("PROTO-16", format!("{member} acknowledges {key:?}, never proposed")));
@@ -321,7 +321,7 @@ impl History {
         let mut next = Some(key);
         while let Some(at) = next.filter(|at| at.ballot == key.ballot)
             && let Some(proposal) = self.proposals.get_mut(&at)
-            // An earlier acknowledgement has counted for the rest. Without this, a window costs the square of its length.
+            // Stop at a vote that the member has already acknowledged. Otherwise the cost is quadratic in the length of the window.
             && (at == key || !proposal.is_held_by(member))
         {
             proposal.acks.insert(member);
@@ -334,7 +334,7 @@ impl History {
         Ok(())
     }
 
-    /// A majority has acknowledged a vote. All that it is linked to are chosen with it.
+    /// Marks a vote that a majority has acknowledged as chosen, together with the chain of votes to which it is linked.
     fn choose(&mut self, key: Key) -> Result<(), Violation> {
         let mut next = Some(key);
         while let Some((&key, proposal)) = next.and_then(|key| self.proposals.get_key_value(&key)) {
@@ -361,7 +361,7 @@ impl History {
         Ok(())
     }
 
-    /// A replica executes a decree; `digest` is its state after it.
+    /// Checks a decree that a replica has executed. `digest` is the replica's state after it.
     pub(super) fn executed(&mut self, vote: &Vote, digest: [u64; 4]) -> Result<(), Violation> {
         let decree = vote.decree();
         let value = value_of(vote);
@@ -385,7 +385,7 @@ impl History {
                     return Err(Violation::new("PROTO-12", text));
                 }
                 self.executed.insert(decree, now);
-                // The requests of the library itself have no client that could make their bytes unique.
+                // The library's own requests may occur twice, because no client makes their bytes unique.
                 for request in vote.requests().filter(|request| !is_of_library(request)) {
                     if let Some(before) = self.requests.insert(request.to_vec(), decree) {
                         let text = format!("a request of decree {before} is executed again in {decree}");
@@ -402,7 +402,7 @@ impl History {
         }
     }
 
-    /// The digest of the state after `decree`, if anybody has executed that.
+    /// The digest of the state after `decree`, if any replica has executed that decree.
     pub(super) fn state_after(&self, decree: Decree) -> Option<[u64; 4]> {
         if decree == Decree::ZERO {
             Some(App::default().digest())
@@ -411,7 +411,7 @@ impl History {
         }
     }
 
-    /// Compares a state that claims to be that after `decree`.
+    /// Checks that `digest` is the state of the history after `decree`.
     pub(super) fn is_state_after(&self, decree: Decree, digest: [u64; 4]) -> Result<(), String> {
         match self.state_after(decree) {
             Some(known) if known == digest => Ok(()),

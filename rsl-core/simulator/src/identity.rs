@@ -1,5 +1,5 @@
-//! The identity of sets and directories in the simulator: every replica with our engine agrees on one, beside old ones,
-//! and none is ever taken for a stranger [V7-26] [V7-27].
+//! The identity of the set: all replicas of this library agree on one, even beside legacy replicas, and none of them is
+//! ever taken for a stranger [V7-26] [V7-27].
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use rsl_core_node::NodeEvent;
 use rsl_core_protocol::types::SetId;
 use rsl_core_storage::read_identity;
 
-/// The pause between two calls of a member that has announced itself.
+/// The pause between two attempts to connect to a member that has announced itself.
 pub(super) const CALL_PAUSE: Duration = Duration::from_millis(200);
 
 impl World<'_> {
@@ -27,7 +27,7 @@ impl World<'_> {
         !self.is_legacy(node) && file.is_some_and(|file| file.claim.settled.is_some())
     }
 
-    /// A replica of ours calls a member without a connection, until its greeting has left.
+    /// Connects a replica of this library to a peer, and retries until its greeting is sent.
     pub(super) fn greet(&mut self, end: End, node: usize) {
         let calls =
             |process: &&mut Process| process.identity.is_some() && process.peers.contains(&member(node));
@@ -54,14 +54,14 @@ impl World<'_> {
                     format!("node {node} settles on another identity than others"),
                 ));
             }
-            // Members are strangers to each other from here on, and the set may stop.
+            // The members now belong to different sets, which is beyond the fault model.
             self.counts.beyond += 1;
             self.phase = Phase::Done;
         }
         Ok(())
     }
 
-    /// Without legacy members, no request is acknowledged before a majority knows which history it belongs to.
+    /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is exempt.
     pub(super) fn check_identity_is_known(&self) -> Check {
         if self.checker.acknowledged() > 0 && self.set_identity.is_none() && !self.plan.models.contains(&true)
         {

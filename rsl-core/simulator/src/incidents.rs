@@ -18,25 +18,25 @@ use rsl_core_protocol::types::{Decree, Instant, MemberId};
 use rsl_core_storage::tools::order_skip;
 use rsl_core_storage::{Disk, read_execution, read_repairs};
 
-/// The pause between two looks of the operator.
+/// The pause between two steps of the operator.
 const LOOK: Duration = Duration::from_millis(700);
-/// The operator waits so long for all members to end at a poison command, or for a state to be copied in its place.
+/// How long the operator waits for a step to take effect, such as for all members to fail at a poison command.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// An incident must be over this long after the other faults.
+/// An incident must be over this long after the safety phase, plus the time limit of the liveness phase.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// How far the incident of a plan is.
+/// The progress of the plan's incident.
 #[derive(Debug, Default)]
 pub(super) struct Course {
     pub(super) mended: Mended,
     is_open: bool,
-    /// The request with the mistake, when it was submitted, and the newest decree then.
+    /// The token of the request with the mistake, when it was submitted, and the newest proposed decree at that time.
     token: u64,
     submitted_at: Option<Instant>,
     pub(super) proposed: Decree,
-    /// Where it is in the log.
+    /// The position of that request in the log.
     position: Option<Position>,
-    /// When the operator has last changed course.
+    /// When the operator last began to wait for the members to fail at the command.
     since: Instant,
     /// The members that stay down until the command is skipped.
     left_out: Vec<usize>,
@@ -66,12 +66,12 @@ impl World<'_> {
         self.after(at, Event::Incident);
     }
 
-    /// Whether the time of the faults is over, and only the incident is not.
+    /// Whether the safety phase is over, and only the incident delays the healing.
     pub(super) fn is_healing_overdue(&self) -> bool {
         self.course.is_open && self.now > Instant(0) + self.plan.safety
     }
 
-    /// A start may bring a later version of the service.
+    /// May upgrade the service of a node by one version before it starts.
     pub(super) fn upgrade_service(&mut self, node: usize) {
         if self.plan.service.has_versions && self.rng.chance(400) {
             let build = &mut self.nodes[node].build;
@@ -79,7 +79,7 @@ impl World<'_> {
         }
     }
 
-    /// A member has ended for its program. One that is too old gets the newest, as the message says.
+    /// Handles a member that its build has stopped. If the build is too old, the operator installs a newer one, as the message says.
     pub(super) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             self.roll_forward(node, why);
@@ -92,7 +92,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// No difference is found unless one is planted, and its position is never a wrong one.
+    /// Checks that a node reports no difference unless one was planted, and that it names only the planted position.
     pub(super) fn check_service(&self, node: usize) -> Check {
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
@@ -130,7 +130,7 @@ impl World<'_> {
         self.members().all(|process| process.is_some_and(works))
     }
 
-    /// Gives a running member an order. Returns whether it takes that.
+    /// Gives a running member an order. Returns whether the member accepts it.
     fn order(&mut self, node: usize, order: Order) -> bool {
         let (Some(end), now) = (self.end(node), self.now) else { return false };
         let is_taken = self
@@ -157,7 +157,7 @@ impl World<'_> {
             return Err(Violation::new("incident", text));
         }
         if self.is_healing_overdue() {
-            // A member that only copies survives a disk whose syncs fail, and cannot get past the incident with it.
+            // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
             self.nodes.iter().for_each(|node| node.disk.set_broken(false));
         }
         self.course.position = self.checker.population.planted.first().copied();
@@ -177,10 +177,10 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Submits the mistake once. Returns true if that has come to nothing.
+    /// Submits the request with the mistake once. Returns true if that request was lost, which ends the incident.
     fn plant(&mut self, start: &[u8]) -> bool {
         if self.course.submitted_at.is_some_and(|at| self.now.since(at) < 3 * PATIENCE) {
-            // It may still wait behind others at the primary.
+            // The request may still be queued at the primary.
             self.course.proposed = self.checker.history.last_proposed();
         } else if self.course.submitted_at.is_some() {
             // Later entries have been executed, and no member has the request any more, so it is lost.
@@ -200,7 +200,7 @@ impl World<'_> {
             return self.are_all_working();
         }
         let (node, source) = (self.rng.index(self.plan.initial), self.rng.index(self.plan.initial));
-        // A source has nothing to give before the first decree.
+        // No member has a state to give before the first request is executed.
         if self.checker.acknowledged() > 0 && self.order(node, Order::TakeState(member(source))) {
             self.course.submitted_at = Some(self.now);
         }
@@ -232,7 +232,7 @@ impl World<'_> {
             && are_ahead.iter().all(|ahead| *ahead == Some(false))
     }
 
-    /// One member after the other that says it differs takes the state of one that works.
+    /// Orders the members that report a difference, one at a time, to take the state of a working member. Returns true when all agree.
     fn take_states(&mut self, position: Position) -> bool {
         let Some(all) = self.members().collect::<Option<Vec<_>>>() else { return false };
         let local = |process: &Process| process.clock.shows(self.now);
@@ -241,7 +241,7 @@ impl World<'_> {
         let repairing =
             (0..all.len()).find(|node| all[*node].node.findings(local(all[*node])).is_under_repair);
         if let Some(node) = repairing {
-            // The member or its source may have stopped since, because a majority has got the other state. It needs another order.
+            // The member or its source may have stopped since, because a majority has got the other state. It then needs a new order.
             let pending =
                 read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default().pending;
             let is_stuck = (0..all.len()).any(|other| {
@@ -283,7 +283,7 @@ impl World<'_> {
         Arc::new(self.nodes[node].disk.clone())
     }
 
-    /// The position at which the directory of a member says that it has ended.
+    /// The position of the poison command at which a member has failed, as its directory records it.
     fn has_ended_at(&self, node: usize) -> Option<Position> {
         let note = read_execution(&*self.disk_of(node), Path::new(DIRECTORY)).ok()?;
         let (unfinished, why) = (note.unfinished?, note.why);
@@ -299,7 +299,7 @@ impl World<'_> {
         });
     }
 
-    /// The order must come to nothing, and its member gets the state of one that has applied the command.
+    /// Orders a skip at the only member that fails. The skip must not happen, and the member must copy a state that includes the command.
     fn skip_alone(&mut self, node: usize) -> bool {
         let ended = self.has_ended_at(node);
         self.checker.population.planted.extend(ended);
@@ -327,7 +327,7 @@ impl World<'_> {
         let Some(position) = self.checker.population.planted.first().copied() else {
             return self.plant(POISON);
         };
-        // A member that needs a state itself cannot get as far as the command, and is left out like any other such one.
+        // A member that lacks a state cannot reach the command, so it is left out like any member that has not failed there.
         let cannot_apply = |node: &usize| {
             let lacks_state = |process: &Process| {
                 process.state.progress.lacks_state() || process.core().status().configuration == 0
@@ -348,7 +348,7 @@ impl World<'_> {
                 .into_iter()
                 .for_each(|node| self.after(LOOK, Event::Start(node)));
         }
-        // Each run of the tool stops a member, and an election has to fit between two.
+        // Each run of the tool stops a member, and an election has to fit between two runs.
         let patience = PATIENCE.max(self.plan.slowest_delay() * 6);
         let is_late = self.now.since(self.course.since) > patience;
         if is_late && !is_agreed && self.course.left_out.is_empty() {
@@ -357,7 +357,7 @@ impl World<'_> {
                 return false;
             }
             let has_ended = |node: usize| ended.iter().any(|(other, _)| *other == node);
-            // The manual allows that only if the others are a majority.
+            // The manual allows leaving members out only if the remaining ones are a majority.
             let is_majority = self.has_majority(has_ended);
             self.course.left_out = members.filter(|node| is_majority && !has_ended(*node)).collect();
             self.absent.clone_from(&self.course.left_out);

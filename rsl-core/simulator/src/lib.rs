@@ -1,71 +1,73 @@
 //! The simulator: a cluster of production replicas on simulated disks, network and clocks, everything decided by one seed.
 //!
-//! It runs the node that ships (`rsl-core-node`), with its start, its files and the core of `Replicated`. Only clock, disk,
-//! network, application and scheduler are simulated. A run has two phases: *safety* (anything may go wrong, nothing
-//! may be violated) and *liveness* (a sound majority serves while the rest stays broken; then everything is healed, and every member works).
+//! It runs the node that ships (`rsl-core-node`), with its start, its files and the core of `Replicated`. Only clock, disk, network,
+//! application and scheduler are simulated. A run has two phases. In the *safety* phase anything may go wrong, and no rule may be broken.
+//! Then the faults end (the *healing*), and the *liveness* phase begins: a sound majority must serve while the other members stay broken,
+//! and after their repair every member must work.
 //!
 //! | file | duty |
 //! |---|---|
-//! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`) |
+//! | `plan.rs` | what a seed determines: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
 //! | `start.rs`, `endings.rs` | the start of a process; its stops and crashes |
-//! | `perform.rs`, `messages.rs`, `writing.rs`, `identity.rs` | the turns of its node, and their actions on network and disk |
-//! | `apply.rs`, `state_copy.rs` | its threads that call the application |
+//! | `perform.rs`, `messages.rs`, `writing.rs`, `identity.rs` | the turns of a node, and their actions on network and disk |
+//! | `apply.rs`, `state_copy.rs` | the threads of a process that call the application |
 //! | `clients.rs`, `faults.rs`, `loss.rs` | clients; faults; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
 //! | `witnesses.rs` | who could know of a loss, and so whether anybody can detect it |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `belonging/` | a second driver, for twins, second sets and forks; it lists its own rules |
 //! | `member.rs` | the light replica that runs in a new set and in `belonging/` |
-//! | `wishes.rs`, `operator.rs` | wishes for other members; raw changes, and `rsl vouch` |
+//! | `wishes.rs`, `operator.rs` | changes of the members, by a list of wanted members or directly; `rsl vouch` |
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
-//! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
+//! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | the simulated disk, network and learn port |
 //! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
-//! | `misreport.rs` | a member whose words are wrong in one value |
-//! | `checker.rs`, `history.rs`, `written.rs` | what must hold |
-//! | `rng.rs`, `trace.rs`, `counts.rs` | chance; the trace and its hash; what happened how often |
+//! | `misreport.rs` | a member that reports one wrong value |
+//! | `checker.rs`, `history.rs`, `written.rs` | the safety rules |
+//! | `rng.rs`, `trace.rs`, `counts.rs` | random choices; the trace and its hash; event counters |
 //!
 //! # What is checked, and where
 //!
 //! | rule | when | function |
 //! |---|---|---|
-//! | PROTO-5, 20, 23 | a vote is proposed | `History::proposed`: the decree before it is chosen; decrees of a ballot in a row; none behind the end of its configuration |
-//! | PROTO-6, 7 | a vote or Prepare leaves | `History::proposed`, `Checker::sent_vote`: one value and the same bytes for a ballot; only its owner's; ballot durable first |
+//! | PROTO-5, 20, 23 | a vote is proposed | `History::proposed`: the previous decree is chosen; a ballot's decrees are consecutive, and within its configuration |
+//! | PROTO-6, 7 | a vote or Prepare leaves | `History::proposed`, `Checker::sent_vote`: one value and the same bytes for a position; the ballot is the sender's, and durable |
 //! | PROTO-11, 13 | a vote is acknowledged or durable at its owner | `History::acked`: one value for a position; one value chosen for a decree |
-//! | PROTO-12, 19 | a decree is executed | `History::executed`, `Checker::called`: chosen, in a row, the same value and the same state hash everywhere |
-//! | PROTO-14, 26 | a replica starts | `Checker::recovered`: no durable promise or vote is gone, or it knows what to learn anew |
-//! | PROTO-15, 17, 21 | a PrepareAccepted leaves | `Checker::sent_promise`: durable, not below what was said, reports what was acknowledged |
+//! | PROTO-12, 19 | a decree is executed | `History::executed`, `Checker::called`: chosen, in order, the same value and the same state hash everywhere |
+//! | PROTO-14, 26 | a replica starts | `Checker::recovered`: no durable promise or vote is gone, unless the replica knows that it must fetch it again |
+//! | PROTO-15, 17, 21 | a PrepareAccepted leaves | `Checker::sent_promise`: durable, not below an earlier promise, reports what was acknowledged |
 //! | PROTO-16, 17 | a VoteAccepted leaves | `Checker::sent_vote_accepted`, `History::acked` |
 //! | PROTO-18 | a record is appended | `Checker::appended` |
 //! | PROTO-21 | a chosen value is proposed again | follows from PROTO-11 and PROTO-13: another value would be chosen in the end |
-//! | PROTO-22 | a VoteAccepted leaves | PROTO-17: below the promise nothing is acknowledged |
+//! | PROTO-22 | a VoteAccepted leaves | PROTO-17: no vote below the promised ballot is acknowledged |
 //! | PROTO-24 | a checkpoint appears or is loaded | `Checker::checkpoint`, `Checker::called`: header, next vote, state hash of its decree |
 //! | PROTO-25 | a replica starts | `Start::check` |
 //! | PROTO-99, 168, DEC-12 | a request ends | `World::answered`, `Checker::end`, `Checker::ended`: executed or aborted once, none left, none after the last one |
 //! | PROTO-141 | a configuration is entered | `Checker::entered` |
 //! | PROTO-180, 183 | a client reads | `Checker::read`: the state of the history, never older than what the client has seen |
-//! | V7-26, V7-27 | an identity is settled, a message arrives | `World::store_identity`, `World::observe`: one identity for all, and no stranger |
+//! | V7-26, V7-27 | an identity is settled, a message arrives | `World::check_identity`, `World::observe`: one identity for all, and no member is taken for a stranger |
 //! | V7-12 | a record is appended | `Checker::appended`: an acknowledged vote is replaced only by a higher ballot |
 //! | V7-18 | a transfer is given up | `World::check_learned`: what an intact log holds can be learned |
-//! | PROTO-19, HARD-395 | a member votes or answers | `Checker::sent_status`, `Checker::speaks_for`: chosen is chosen; it holds what was chosen with its help |
+//! | PROTO-19, HARD-395 | a member votes or answers | `Checker::sent_status`, `Checker::speaks_for`: what it calls chosen is chosen; it holds what was chosen with its help |
 //! | HARD-395 | a member votes after a loss | `Checker::check_return`: it has heard from all others |
-//! | HARD-398 | a replica starts | `Start::check`: a sound directory finds no loss |
+//! | HARD-398 | a replica starts | `Start::check`: a start on a sound directory reports no loss |
 //! | consistent reads | a read gets its decree, or is answered | `World::index_reads`, `World::check_read`: not before any decree that was executed when it began |
 //! | at most once, outcomes | a service executes a decree | `Population::executed`: a numbered request is applied once, a repeat gets the first answer |
 //! | V7-49 | a node has had a turn | `World::check_service`: no difference is found unless one was planted |
-//! | V7-50, V7-52 | a mistake of the service was planted | `World::attend_incident`: the manual's procedure ends it; a command is skipped everywhere or nowhere |
-//! | V7-51 | a request gets its time | `Population::admit`: no wrong clock of a minority is in it |
-//! | V7-53 | a service executes a decree | `Audit::executed`: no command comes before its version; `World::note_service_end`: no member is left behind |
+//! | V7-50, V7-52 | a mistake of the service was planted | `World::attend_incident`: the manual's procedure ends the incident; a command is skipped everywhere or nowhere |
+//! | V7-51 | a request gets its time | `Population::admit`: wrong clocks of a minority do not affect that time |
+//! | V7-53 | a service executes a decree | `Audit::executed`: the set has the version that a command needs; `World::note_service_end`: no original member is too old |
 //! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
 //! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
 //! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |
 //! | liveness | all are healed | `World::examine`: each member is ready, reads, forwards, and takes over |
-//! | non-voting | a message leaves | `Checker::sent`: such a member promises, proposes and acknowledges nothing that counts |
+//! | non-voting | a message leaves | `Checker::sent`: a non-voting member sends no Prepare, promise, vote or acknowledgement |
 //! | checked change | a primary accepts it | `World::submit_change`: a majority of the new voters runs |
 //! | new set | a tool has run | `World::make_new_set`: the set serves, with all that a directory had executed |
-//! | linearizability | a request is executed | `Checker::ended_well`: behind all that was answered before it was submitted |
+//! | linearizability | a request is executed | `Checker::ended_well`: it follows all requests that were answered before it was submitted |
 //! | XFER-34, 42 | a save, a clean-up | `Checker::saving`, `check_served` |
+//! | short turns | every second turn | `World::run_node` calls `ReplicaNode::checked_turn`: the steps that a short turn skips are run too, and must have no effect |
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -128,7 +130,7 @@ pub use trace::Printer;
 use trace::Trace;
 use world::World;
 
-/// How a seed went.
+/// The result of simulating one seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// The seed.
@@ -153,7 +155,7 @@ pub fn simulate(seed: u64, profile: Profile, print: Option<Printer<'_>>) -> Outc
     simulate_plan(&Plan::new(seed, profile), print)
 }
 
-/// The rule that a run breaks, or its panic.
+/// Calls `run`, and returns the rule that it breaks. A panic counts as a violation too.
 fn violation_of(run: impl FnOnce() -> Result<(), Violation>) -> Option<Violation> {
     match catch_unwind(AssertUnwindSafe(run)) {
         Ok(result) => result.err(),
@@ -180,8 +182,8 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
     }
 }
 
-/// The faults of a failing seed that are needed to make it fail, in words: faults are left out as long as the same rule
-/// is still broken, for at most `attempts` runs.
+/// Describes the faults that a failing seed needs in order to fail. It leaves faults out as long as the same rule is
+/// still broken, for at most `attempts` runs.
 #[must_use]
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
     if profile == Profile::Belonging {

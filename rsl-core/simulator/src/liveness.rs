@@ -1,4 +1,4 @@
-//! The liveness phase: the faults end, and the cluster has to acknowledge requests and come to equal states.
+//! The liveness phase: the faults end, and the cluster has to acknowledge requests and converge to one state.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use rsl_core_protocol::types::Decree;
 const PROBES: u64 = 3;
 
 impl World<'_> {
-    /// From now on nothing goes wrong any more, and the cluster has to work.
+    /// Ends all faults, and begins the liveness phase.
     pub(super) fn heal(&mut self) {
         self.trace.note(self.now, &[21], || "everything is healed".to_owned());
         self.demand_progress();
@@ -73,7 +73,7 @@ impl World<'_> {
         };
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
-        // Those that are down already come first.
+        // Members that are already down come first.
         members.sort_by_cached_key(|node| (self.nodes[*node].process.is_some(), self.rng.bits()));
         for node in members {
             if self
@@ -86,12 +86,12 @@ impl World<'_> {
         }
     }
 
-    /// An operator restarts the old replicas that have not kept up: a shutdown can wait for itself [HARD-329], and a
-    /// learner can work off answers that are older than the files they speak of, for ever [HARD-372] [HARD-378].
+    /// An operator restarts the legacy replicas that lag. Their shutdown can deadlock [HARD-329], and their catch-up can loop for ever on
+    /// status answers that no longer match the sources' files [HARD-372] [HARD-378].
     pub(super) fn care(&mut self) -> Check {
         let decree = self.checker.history.last_executed();
-        // After its restart an old replica does not serve decree 0 [HARD-369]. Another old one then tries to learn that from it
-        // instead of winning an election, until the operator stops the first one for a while.
+        // After a restart, a legacy replica does not serve decree 0. Another legacy replica then keeps trying to fetch that decree from it
+        // instead of winning an election, so the operator stops the first one for a while [HARD-369].
         let hides_decree_0 = |process: &Process| {
             process.core().is_model() && process.core().status().log_range.min_decree_in_log == Decree(1)
         };
@@ -114,12 +114,12 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A replica that was drained is of no use any more.
+    /// Whether a replica has taken its last request, and so serves no more until it is restarted.
     fn is_draining(&self, node: usize) -> bool {
         self.nodes[node].process.as_ref().is_some_and(|process| process.last_request.is_some())
     }
 
-    /// Whether the liveness phase has reached its goal, or has failed to.
+    /// Advances the liveness phase when its goal is reached, and fails when its time is up.
     pub(super) fn look(&mut self) -> Check {
         if !matches!(self.phase, Phase::Outage(_)) {
             self.restart_without_files();
@@ -173,7 +173,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// There is one primary, which is ready, and all members of its configuration have executed `decree`.
+    /// Whether there is exactly one primary, that primary is ready, and all members of its configuration have executed `decree`.
     fn has_converged(&self, decree: Decree) -> bool {
         let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
         let leads =
@@ -181,7 +181,7 @@ impl World<'_> {
         let liar = self.plan.liar;
         let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
         if leading.len() > 1 {
-            // A member that is heard wrongly may take itself for primary for long.
+            // A liar may consider itself primary for a long time.
             leading.retain(|node| Some(*node) != liar);
         }
         let [lead] = leading[..] else { return false };
@@ -199,7 +199,7 @@ impl World<'_> {
             process.core().status().configuration == 0 || process.core().role() == Role::Inactive
         };
         let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
-        // With slow copies a member could execute anything by copying alone, and never follow.
+        // With slow copies, a member could reach any decree by copying checkpoints alone. It must also follow the primary.
         let follows = |process: &Process| {
             self.plan.copy_takes.is_zero()
                 || process.must_relearn()
@@ -208,7 +208,7 @@ impl World<'_> {
         let has_it = |process: &Process| {
             (process.state.progress.is_readable(decree, true) && follows(process)) || is_misled(process)
         };
-        // One that cannot answer keeps those from voting that have lost something, but not from learning.
+        // A liar or a stranded member need not converge. It can keep members that have lost data from voting, but not from catching up.
         let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
         self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
             && members.all(|node| is_excused(node) || process(node).is_some_and(has_it))

@@ -39,7 +39,7 @@ impl SimLog {
         Ok(())
     }
 
-    /// Ends the log in order.
+    /// Closes the log in an orderly stop.
     pub(super) fn close(&mut self, directory: &Directory) -> io::Result<()> {
         self.log.close()?;
         let Some((used, key)) = &self.journal else { return Ok(()) };
@@ -96,7 +96,7 @@ impl StartJournal for SimJournal {
     }
 }
 
-/// Syncs the logs of a full file as late as possible: when the next one is full.
+/// Syncs the logs of a full journal file as late as possible: when the next journal file is full.
 #[derive(Default)]
 struct LateReleaser {
     full: Option<FullJournal>,

@@ -13,7 +13,7 @@ use super::world::World;
 use super::written::Written;
 use rsl_core_protocol::types::Decree;
 
-/// In one run of four, one to three losses.
+/// Draws one to three losses of files, in a quarter of the runs with three or more members.
 pub(super) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
     let count = if members >= 3 && rng.chance(250) { 1 + rng.below(3) } else { 0 };
     let mut loss = || {
@@ -40,7 +40,7 @@ impl World<'_> {
         let shows = if loss == Loss::EndOfLog {
             written.shows_decree() > disk.highest_decree()
         } else if matches!(loss, Loss::NewestLog | Loss::NewestLogContents) {
-            // A log that an unfinished write has begun holds nothing that was acknowledged.
+            // A log file that only an unfinished write has created holds nothing that was acknowledged.
             written.shows_log() && newest <= self.nodes[node].durable_log
         } else {
             written.shows_log()
@@ -49,7 +49,7 @@ impl World<'_> {
             self.note_loss(node, loss);
             (!shows && !self.leaves_a_witness(node, 1)).then(|| self.note_unwitnessed_loss(node));
         } else if self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node) {
-            // Its own files do not show the loss, so it is like an old directory.
+            // The node's own files do not show the loss, so it is like an old directory.
             self.note_loss(node, loss);
             self.note_old_directory(node, 0, (generation, disk.highest_decree()));
         } else {
@@ -58,13 +58,13 @@ impl World<'_> {
         }
     }
 
-    /// A fault that was drawn is not injected.
+    /// Counts a fault that was drawn but is not injected.
     pub(super) const fn skip(&mut self) {
         self.counts.skipped += 1;
     }
 
-    /// Whether anybody could notice if this node had an empty disk. The sole founder of a set that has grown notices that the others
-    /// call it.
+    /// Whether the set could notice that this node's disk was wiped. The sole founder of a set that has grown notices it
+    /// because the other members connect to it.
     pub(super) fn would_notice_wipe(&self, node: usize) -> bool {
         self.leaves_a_witness(node, if self.has_grown() { 2 } else { 1 })
     }
@@ -86,7 +86,7 @@ impl World<'_> {
         }
     }
 
-    /// Deletes the store of a node that is down. That is a loss like any other, until the member has a state again.
+    /// Deletes the store of a node that is down. The member counts as having lost data until it has a state again.
     pub(super) fn empty_store(&mut self, node: usize) {
         self.nodes[node].store.wipe();
         self.nodes[node].has_lost_store = true;
@@ -104,7 +104,7 @@ impl World<'_> {
         self.trace.note(self.now, &[24, node as u64], || format!("node {node} has lost: {loss:?}"));
     }
 
-    /// Whether a wiped sole founder would get its list if its start were put off.
+    /// Whether the node is a wiped sole founder that should delay its start until a primary connects to it.
     pub(super) fn awaits_call(&self, node: usize) -> bool {
         let known = &self.nodes[node];
         known.would_found_alone
@@ -112,8 +112,8 @@ impl World<'_> {
             && known.disk.highest_decree() == Decree::ZERO
     }
 
-    /// Whether a node is started with the list of the founders. A wiped sole founder gets it only while a primary calls it,
-    /// because nothing else can tell it that its set exists. A frozen primary calls nobody.
+    /// Whether a node starts with the list of the founders. A wiped sole founder gets the list only while a primary connects to it, because
+    /// nothing else tells it that its set exists. A frozen primary connects to nobody.
     pub(super) fn gets_founding_list(&self, node: usize) -> bool {
         let calls = |other: &super::world::Node| {
             other.process.as_ref().is_some_and(|run| {

@@ -20,7 +20,7 @@ use rsl_core_storage::{CheckpointReader, SaveAnswer, StoredPosition};
 /// The decree that a state claims to follow, and its digest.
 pub(super) type StateAt = (Decree, [u64; 4]);
 
-/// A call of the node.
+/// A call from the node to its application.
 #[expect(
     clippy::large_enum_variant,
     reason = "each executed decree posts an event, and a box would cost an allocation"
@@ -30,7 +30,7 @@ pub(super) enum Call {
     Loaded(StateAt),
     /// The first requests of a vote were answered, with these cookies.
     Answered(Vote, Vec<Cookie>, Option<Executed>),
-    /// The node is done with a vote, and this is the state.
+    /// The node has finished a vote, which left this state.
     Finished(Vote, Option<StateAt>),
     Notified(Notification),
     Posted(Event, bool),
@@ -51,7 +51,7 @@ pub(super) struct Machine {
     /// The clock of the process.
     pub(super) now: Cell<Instant>,
     pub(super) refuses_saves: Cell<bool>,
-    /// It refuses to load so many further checkpoints.
+    /// The application refuses to load this many more checkpoints.
     pub(super) refused_loads: Cell<u32>,
     /// The decree of the checkpoint that the restart has chosen, or 0.
     pub(super) restored_from: Cell<Decree>,
@@ -134,7 +134,7 @@ impl Machine {
         let unanswered = cookies.split_off(executed.outcomes.len());
         if let Some(error) = &executed.error {
             if unanswered.is_empty() {
-                // The decree is answered, and the sync after it has failed.
+                // All requests of the decree are answered, and only the sync after it has failed.
                 self.finished(vote);
             }
             self.executor().fail(error.to_string());
@@ -238,7 +238,7 @@ impl Host for Machine {
     }
 
     fn is_running(&self) -> bool {
-        // A start and an end take no time here, so nobody can ask in between.
+        // Starting and stopping take no simulated time, so no caller can see them in progress.
         true
     }
 

@@ -1,6 +1,6 @@
-//! A light replica: the start, node, files and execution that ship, with a disk and an application that neither fail nor take time.
+//! A light replica: the production start, node, files and execution, with a disk and an application that neither fail nor take time.
 //!
-//! Whatever leaves the process is left to its driver: the run of a new set, or the profile `belonging`.
+//! The driver handles everything that leaves the process. There are two drivers: the run of a new set, and the profile `belonging`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,15 +35,15 @@ pub(crate) struct Launch<'a> {
     pub(crate) node: &'a Node,
     pub(crate) members: Option<&'a MemberSet>,
     pub(crate) store: &'a Store,
-    /// Member, version and learn port are taken from the other fields.
+    /// The start overwrites the member id, the version and the learn port in these parameters.
     pub(crate) engine: Parameters,
     pub(crate) accept_all_messages: bool,
     pub(crate) now: Instant,
 }
 
-/// What a member leaves to its driver.
+/// Work that a member hands to its driver.
 pub(crate) enum Errand {
-    /// An encoded message, with the announcement of its moment.
+    /// An encoded message, which includes the announcement that was current when it was sent.
     Send(Destination, Bytes),
     Other(Box<Action>),
 }
@@ -123,7 +123,7 @@ impl Member {
         let mut started =
             start.run::<SimJournal>(|_| unreachable!("it has no journal"), &mut target, random)?;
         if started.resume.is_some_and(|resume| resume.lacks_state()) {
-            // No driver of these members copies a state.
+            // The member would have to copy a state, and neither driver simulates that.
             return Err(StartError::NoSource);
         }
         machine.state.restored(&started, version);
@@ -156,12 +156,12 @@ impl Member {
         })
     }
 
-    /// The identity of its set, if that is settled.
+    /// The identity of the member's set, once that is settled.
     pub(crate) fn set(&self) -> Option<SetId> {
         *self.machine.state.set_identity.lock()
     }
 
-    /// The first message on a connection that it opens.
+    /// The first message on a connection that the member opens.
     pub(crate) fn greeting(&self) -> Option<Bytes> {
         let (announcement, greeting) = self.identity.as_ref()?;
         greeting.encode_announcing(Some(announcement)).ok()
@@ -229,7 +229,7 @@ impl Member {
         Ok(())
     }
 
-    /// Does all that is due in the application.
+    /// Runs all saves, notifications and execution steps that are due.
     fn execute(&mut self) {
         let (state, executor) = (&self.machine.state, self.machine.executor());
         loop {

@@ -22,7 +22,7 @@ pub(super) struct Sockets<'a> {
     pub(super) peers: &'a [MemberId],
     pub(super) announced: &'a BTreeSet<usize>,
     pub(super) last_send: &'a BTreeMap<MemberId, Instant>,
-    /// The clock of the process, and what it shows when the sockets are read.
+    /// The clock of the process before it reads its sockets, and when it reads them. They differ after a freeze.
     pub(super) now: Instant,
     pub(super) read_at: Instant,
     pub(super) date: Duration,
@@ -75,7 +75,7 @@ impl World<'_> {
             .unwrap_or_default()
     }
 
-    /// Something arrives at the sockets of a replica.
+    /// Delivers an event to the sockets of a replica.
     pub(super) fn arrive(&mut self, end: End, event: NodeEvent) {
         if let Some(process) = self.process(end) {
             process.sockets.push(event);
@@ -83,7 +83,7 @@ impl World<'_> {
         }
     }
 
-    /// A message leaves the replica.
+    /// Checks a message that a replica sends, and hands it to the network.
     pub(super) fn transmit(&mut self, end: End, to: Destination, message: &Message) -> Check {
         self.checker.sent(end.node, message)?;
         let Some(message) = &self.misreported(end, message) else { return Ok(()) };
@@ -121,14 +121,14 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What a member whose words are wrong says instead.
+    /// The message as it is really sent: a liar's has a wrong value, or is dropped.
     fn misreported(&mut self, end: End, message: &Message) -> Option<Message> {
         let says = self.misreport.filter(|(node, _)| *node == end.node).map(|(_, says)| says);
         let Some((says, process)) = says.zip(self.process(end)) else { return Some(message.clone()) };
         says.apply(message, &process.core().status(), process.begins)
     }
 
-    /// Begins a connection with the greeting, as the packet service does. Returns false if that is lost: TCP lets nothing overtake it.
+    /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is lost, so nothing may follow.
     pub(super) fn connect(&mut self, end: End, to: usize) -> bool {
         let Some(acceptor) = self.end(to).filter(|acceptor| !self.network.is_greeted(end, *acceptor)) else {
             return true;
@@ -166,7 +166,7 @@ impl World<'_> {
         for (at, delivery) in deliveries {
             if let Some((from, to)) = self.network.ends_of_long(&delivery) {
                 let mut moves_at = at - self.plan.long_packet_takes;
-                // The sender sees nothing of the bytes that wait in buffers on the way.
+                // The sender sees progress only until its last byte is in the network's buffers.
                 let written_at = moves_at + self.rng.between(Duration::ZERO, self.plan.long_packet_takes);
                 while moves_at < at {
                     if moves_at <= written_at {

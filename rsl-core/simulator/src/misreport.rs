@@ -1,15 +1,15 @@
-//! A member whose words are wrong in one value, while everything else about it is honest.
+//! A liar: a member that reports one wrong value, and is correct in everything else.
 //!
-//! Left out is what no majority protocol survives: an acknowledgement, a promise, a proposal or a decision of something
-//! else than what the member holds. The answer to a consistent read says up to where the member holds votes, so it is an
-//! acknowledgement, too. Everything else is a hint, and only hints may be wrong here [HARD-391].
+//! No majority protocol survives a wrong acknowledgement, promise, proposal or decision, so these stay correct. The answer to
+//! a consistent read says how far the member's log reaches, so it counts as an acknowledgement. All other values are hints,
+//! and only hints may be wrong here [HARD-391].
 
 use super::rng::Rng;
 use rsl_core_protocol::engine::Status;
 use rsl_core_protocol::types::{Ballot, Decree, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, Join, Kind, LogRange, Message};
 
-/// Whether the message answers a consistent read, or a directory that asks whether it may vote.
+/// Whether the message answers a consistent read, or the inquiry of a member that wants to know whether it may vote.
 fn answers_a_read(message: &Message) -> bool {
     matches!(message.kind(), Kind::ReadIndexResponse | Kind::InquiryResponse)
 }
@@ -66,11 +66,11 @@ impl Misreport {
         Misreport { value, wrong }
     }
 
-    /// What the member says instead of `message`; `status` is its real state, and its configuration begins at `begins`.
-    /// Nothing where it cannot be said at all.
+    /// The message that the member sends instead of `message`, or `None` if that cannot be encoded. `status` is the member's real state,
+    /// and `begins` is the first decree of its configuration.
     pub(super) fn apply(self, message: &Message, status: &Status, begins: Decree) -> Option<Message> {
         let mut said = message.clone();
-        // An answer of this age says that its vote is chosen, which is a decision [V7-29].
+        // This special age claims that the newest vote is chosen. That is a decision, so the answer stays correct [V7-29].
         if matches!(message, Message::StatusResponse(response) if response.last_received_ago == i64::MIN) {
             return Some(said);
         }
@@ -92,7 +92,7 @@ impl Misreport {
             Value::Version => {
                 if let Some(header) = hint(&mut said) {
                     let number = self.number(header.version.number().into(), 1 << 15);
-                    // An unknown version does not decode: as good as silence.
+                    // A message with an unknown version cannot be decoded, so it is dropped.
                     header.version = ProtocolVersion::from_number(u16::try_from(number).ok()?)?;
                 }
             }
@@ -118,7 +118,7 @@ impl Misreport {
         u32::try_from(self.number(right.into(), 1 << 22)).unwrap_or(u32::MAX)
     }
 
-    /// A member that believes in another configuration: it votes for nothing in this one, and invites to its own.
+    /// The member claims another configuration: it sends an invitation to that one in place of each acknowledgement.
     fn configuration(self, said: &mut Message, status: &Status, begins: Decree) {
         let number = self.configuration_number(status.configuration);
         if let Message::VoteAccepted(header) = said {
@@ -131,7 +131,7 @@ impl Misreport {
         }
     }
 
-    /// A member that takes this or a later configuration for defunct answers everything in it with that.
+    /// The member claims that a configuration is defunct, and sends that claim in place of its answers to votes and Prepares.
     fn defunct(self, said: &mut Message, status: &Status) {
         let number = self.configuration_number(status.configuration);
         let answers = matches!(
@@ -174,7 +174,7 @@ impl Misreport {
     }
 }
 
-/// The header of a message that only says how its sender is doing, or asks.
+/// The header of a message whose values are only hints: a question, or a report of the sender's status.
 fn hint(message: &mut Message) -> Option<&mut Header> {
     match message {
         Message::StatusQuery(header)

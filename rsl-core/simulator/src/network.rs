@@ -1,4 +1,4 @@
-//! The network: connections with ordered bytes in both directions, that lose, double, delay, damage, break and stop.
+//! The network: connections with an ordered byte stream in each direction. They lose, duplicate, delay and damage packets, and break.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use rsl_core_protocol::wire::PacketDecoder;
 /// Largest packet.
 const PACKET_LIMIT: u64 = 100 << 20;
 
-/// The largest packet that passes where large ones do not.
+/// The largest packet that passes a link with [`Stop::Large`].
 const SMALL_PACKET: usize = 1400;
 
-/// How much later the copy of a message may arrive.
+/// The longest delay of a duplicate that arrives out of order.
 const LATEST_ECHO: Duration = Duration::from_secs(30);
 
-/// One run of a replica: an end of a connection.
+/// One run of a replica, from its start to its stop. Connections end at runs, not at nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct End {
     pub(super) node: usize,
     pub(super) incarnation: u64,
 }
 
-/// Bytes under way.
+/// Bytes in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Delivery {
     pub(super) connection: u64,
-    /// From the opener to the acceptor.
+    /// The bytes travel from the opener to the acceptor.
     pub(super) forward: bool,
     pub(super) bytes: Bytes,
-    /// A copy of a whole packet, which arrives out of order and whatever has become of the connection.
+    /// The bytes duplicate a whole packet, and arrive out of order, even if the connection is gone.
     pub(super) is_echo: bool,
 }
 
@@ -43,13 +43,13 @@ struct Connection {
     acceptor: End,
     /// Nothing is sent any more.
     closed: bool,
-    /// What is in flight still arrives after it has been closed.
+    /// Bytes in flight still arrive although the connection is closed.
     late: bool,
-    /// It stays open, and takes bytes that never arrive.
+    /// The connection stays open and accepts bytes, but never delivers them.
     mute: bool,
     /// The greeting of its opener is on its way.
     is_greeted: bool,
-    /// When the last bytes of each direction arrive: later ones arrive later.
+    /// For each direction, when the last bytes sent will arrive. Later bytes must not overtake them.
     last: [Instant; 2],
     decoders: [PacketDecoder; 2],
 }
@@ -101,7 +101,7 @@ impl Network {
         }
     }
 
-    /// From now on nothing goes wrong.
+    /// Ends all network faults.
     pub(super) fn heal(&mut self) {
         self.weather = Weather::FAIR;
         self.storm_until = Instant(0);
@@ -121,7 +121,7 @@ impl Network {
         self.blocks.iter().filter(move |block| block.from == from && block.to == to && block.until > now)
     }
 
-    /// What stops a packet of this length.
+    /// The block that stops a packet of this length, if any.
     fn blocked(&self, from: usize, to: usize, now: Instant, len: usize) -> Option<&Block> {
         self.blocks(from, to, now).find(|block| match block.stop {
             Stop::Lose | Stop::Hold => true,
@@ -148,7 +148,7 @@ impl Network {
         Some(if delivery.forward { (opener, acceptor) } else { (acceptor, opener) })
     }
 
-    /// Whether the bytes of a long packet move at present.
+    /// Whether the bytes of a long packet are moving at this time.
     pub(super) fn carries(&self, delivery: &Delivery, now: Instant) -> bool {
         let passes = |(from, to): (End, End)| self.blocked(from.node, to.node, now, LONG_PACKET).is_none();
         let works = |connection: &Connection| !connection.closed && !connection.mute;
@@ -162,7 +162,7 @@ impl Network {
             .is_some_and(|connection| !connection.closed)
     }
 
-    /// Whether `from` has an open connection to this run, which has begun with a greeting.
+    /// Whether `from` has an open connection to the run `to`, and has sent its greeting on it.
     pub(super) fn is_greeted(&self, from: End, to: End) -> bool {
         let known = self.outbound.get(&(from, to.node)).and_then(|id| self.connections.get(id));
         known.is_some_and(|known| !known.closed && known.acceptor == to && (known.is_greeted || known.mute))
@@ -218,7 +218,7 @@ impl Network {
         id
     }
 
-    /// Sends back on a connection; silence when it is gone.
+    /// Sends on an existing connection. Nothing is sent if the connection is gone.
     pub(super) fn reply(
         &mut self,
         now: Instant,
@@ -289,8 +289,7 @@ impl Network {
         deliveries
     }
 
-    /// Bytes arrive; the messages of the packets that are complete now. A broken packet closes the connection
-    /// [WIRE-49].
+    /// Delivers bytes, and returns the messages of the packets that they complete. A broken packet closes the connection [WIRE-49].
     pub(super) fn arrive(
         &mut self,
         delivery: &Delivery,
@@ -318,8 +317,8 @@ impl Network {
         loop {
             match decoder.poll() {
                 Ok(Some(message)) => messages.push(message),
-                // A damaged length may claim so much that nothing gets through any more. Nobody notices before the
-                // connection breaks, which every connection does in the end.
+                // A damaged length field can make the decoder wait for ever. Nobody notices that until the connection breaks, as every real
+                // connection does in the end. So the healed network breaks it.
                 Ok(None) if self.healed && decoder.buffered() > 0 => {
                     self.close(delivery.connection, false);
                     break;
@@ -334,8 +333,8 @@ impl Network {
         Some(Arrival { from, to, connection: delivery.connection, messages })
     }
 
-    /// A copy arrives. That of an answer needs the process that has opened the connection. Any other may also reach a later
-    /// process, on a connection of its own that nobody reads.
+    /// Delivers a duplicate. A duplicate of an answer reaches only the process that opened the connection. Any other may also reach a later
+    /// process of the node, on a new connection whose answers nobody reads.
     fn echo(&mut self, delivery: &Delivery, run_of: impl Fn(usize) -> Option<End>) -> Option<Arrival> {
         let Connection { opener, acceptor, .. } = *self.connections.get(&delivery.connection)?;
         let (from, meant) = if delivery.forward { (opener, acceptor) } else { (acceptor, opener) };
@@ -359,7 +358,7 @@ impl Network {
         (connection.closed, connection.late) = (true, late);
     }
 
-    /// A run whose connection to a node has broken since the last call.
+    /// Takes one run, and the node to which its connection has broken, from those that have not been told yet.
     pub(super) fn take_broken(&mut self) -> Option<(End, usize)> {
         self.broken.pop()
     }
@@ -369,7 +368,7 @@ impl Network {
         self.outbound.get(&(from, to)).copied().into_iter().for_each(|id| self.close(id, late));
     }
 
-    /// The open connections whose ends meet a condition, in either order.
+    /// The open connections whose two ends satisfy `meet`, in either order.
     fn between(&self, meet: impl Fn(End, End) -> bool) -> Vec<u64> {
         let meets =
             |known: &Connection| meet(known.opener, known.acceptor) || meet(known.acceptor, known.opener);
@@ -384,20 +383,20 @@ impl Network {
             .for_each(|id| self.close(id, late));
     }
 
-    /// The connections between a node and these others deliver nothing any more.
+    /// Makes the open connections between a node and these others deliver nothing, while they stay open.
     pub(super) fn mute(&mut self, node: usize, others: &[usize]) {
         for id in self.between(|one, other| one.node == node && others.contains(&other.node)) {
             self.connections.entry(id).and_modify(|connection| connection.mute = true);
         }
     }
 
-    /// A run has ended: what it sent may still arrive, nothing reaches it any more.
+    /// Closes the connections of a run that has ended. What it has sent may still arrive.
     pub(super) fn ended(&mut self, end: End) {
         self.between(|one, _| one == end).into_iter().for_each(|id| self.close(id, true));
     }
 }
 
-/// One bit of the packet is wrong.
+/// Flips one bit of the packet.
 fn damage(rng: &mut Rng, bytes: &Bytes) -> Bytes {
     let mut damaged = bytes.to_vec();
     let at = rng.index(damaged.len());

@@ -1,7 +1,7 @@
 //! An operator makes a new set from copies of some directories, or from a backup.
 //!
-//! The old set continues beside it. The new one runs on a perfect network until it serves, and must then have every decree that
-//! one of the directories had executed.
+//! The old set continues to run. The new set runs on a perfect network until it serves, and must then have every decree
+//! that any of the directories had executed.
 
 mod restore_point;
 mod running;
@@ -18,16 +18,16 @@ use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
 use rsl_core_protocol::wire::admin::Answer;
 use rsl_core_storage::tools::choose_survivor;
 
-/// The first node of a new set: no old one has that number.
+/// The number of the first node of a new set. It is above those of all old nodes.
 const FIRST: usize = 100;
 
 /// What the directories of a new set were made from.
 pub(super) struct Source {
     /// Up to this decree the state must be that of the old set.
     pub(super) proved: Decree,
-    /// The node whose directory was taken, and whose store goes with it. `None` for a backup.
+    /// The node whose directory and store were taken. `None` for a backup.
     node: Option<usize>,
-    /// The state that every member must have, where a cut decides it.
+    /// The digest that every member must have, if the set was restored up to a cut in the logs.
     digest: Option<[u64; 4]>,
 }
 
@@ -102,7 +102,7 @@ impl World<'_> {
         self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
     }
 
-    /// `None` if no directory has executed one.
+    /// Makes a new set from the directories of the nodes in `left`. `None` if none of them has executed a decree.
     fn make_from_directories(
         &self,
         station: &mut Workstation,
@@ -123,7 +123,7 @@ impl World<'_> {
             }
         }
         let proved = survivors.iter().map(|survivor| survivor.start().executed).max().unwrap_or_default();
-        // The state after a decree is known once a running replica has executed it.
+        // The checker knows the state after a decree only once a running replica has executed that decree.
         let proved = proved.min(self.checker.history.last_executed());
         if proved == Decree::ZERO {
             return Ok(None);
@@ -134,7 +134,7 @@ impl World<'_> {
         make(station, best, &members.nodes).map(|()| Some(Source { proved, node, digest: None }))
     }
 
-    /// `None` if no running member has a state to give.
+    /// Makes a new set from a backup of a node in `left`. `None` if none of them runs and has a state to give.
     pub(super) fn make_from_backup(
         &self,
         station: &mut Workstation,
@@ -159,7 +159,7 @@ impl World<'_> {
         station.restore(&members.nodes).map(|()| Some(Source { proved, node: None, digest: None }))
     }
 
-    /// `None` if the store of the old member is too old for its checkpoint, or is refused and an empty one does not do.
+    /// Starts a member of the new set. `None` if its store is too old or was emptied, and it has no source from which to copy a state.
     fn start_new_member(
         &mut self,
         station: &mut Workstation,
@@ -167,13 +167,13 @@ impl World<'_> {
         members: &MemberSet,
         source: Option<usize>,
     ) -> Result<Option<Member>, Violation> {
-        // Whatever is left on the machine of a restored member is refused or replaced.
+        // The machine of a restored member may still have an old store, which the start must refuse or replace.
         let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
         let store = source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate());
         let may_be_refused = source.is_none_or(|source| self.may_be_refused(source));
         let mut start = |store| running::start(&self.plan, station, node, members, store);
         let started = match start(&store) {
-            // The operator follows the message, and gives it an empty store.
+            // The operator follows the error message, and gives the member an empty store.
             Err(StartError::Mismatch(_)) if may_be_refused => start(&Store::default()),
             started => started,
         };

@@ -18,9 +18,9 @@ use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet};
 use rsl_core_protocol::wire::{Announcement, Message, Named, StatusResponse};
 use rsl_core_storage::tools::vouch;
 
-/// The connections on which added members are asked have this number plus that of their change.
+/// A question to an added member uses this connection number plus the index of its change.
 const QUESTIONS: u64 = 1 << 62;
-/// How long a change waits for its introductions, and the pause between two looks.
+/// How long a change waits for its introductions, and how often it checks for them.
 const PATIENCE: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(5);
 
@@ -32,23 +32,23 @@ pub(super) struct Change {
     /// The nodes that were asked, and those that were down.
     asked: Vec<usize>,
     down: Vec<usize>,
-    /// The number of the configuration that it would begin.
+    /// The number of the configuration that the change would begin.
     configuration: u32,
     /// The answers of the added members.
     answers: Vec<(End, (StatusResponse, Option<Announcement>))>,
-    /// The answers as the primary has reviewed them, and since when it has waited for the introductions.
+    /// The answers that the primary has reviewed, and the time since which it has waited for the introductions.
     reviewed: Option<(Vec<Probe>, Instant)>,
-    /// Those are sent.
+    /// The introductions have been sent.
     has_introduced: bool,
     token: Option<u64>,
-    /// The primary has executed it as its own.
+    /// The primary that proposed the change has executed it.
     is_done: bool,
-    /// The nodes that have answered, and have got the introduction or the invitation of this primary in the same run.
+    /// The nodes that have answered and, without a restart in between, got this primary's introduction or invitation.
     told: BTreeSet<usize>,
 }
 
-/// The senders and configurations of the invitations among the inputs of a turn that name a run. Another one goes to all
-/// members, and may arrive alone.
+/// The sender and configuration of each invitation among a turn's inputs that names the invited run. Invitations without a run do not
+/// count: they go to all members, and may arrive without the named one.
 pub(super) fn invitations(inputs: &[NodeEvent]) -> Vec<(usize, u32)> {
     let invitation = |input: &NodeEvent| match input {
         NodeEvent::Packet(from, Message::Join(join), _) if join.known_run() != 0 => {
@@ -133,7 +133,7 @@ impl World<'_> {
         }
     }
 
-    /// Takes the vote from some of the members, but not from all.
+    /// Makes some of the members non-voting, but never all.
     fn with_roles(&mut self, nodes: &[usize]) -> MemberSet {
         let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
         if self.plan.non_voting > 0 {
@@ -146,7 +146,7 @@ impl World<'_> {
     }
 
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
-        // Without one whose words are wrong a majority has to be left.
+        // The members other than the liar must remain a majority.
         let least = if self.plan.liar.is_some() { 3 } else { 1 };
         let others: Vec<usize> = (0..self.nodes.len()).filter(|node| !present.contains(node)).collect();
         let mut members = present.to_vec();
@@ -159,7 +159,7 @@ impl World<'_> {
         members
     }
 
-    /// Takes a message if it answers the question to an added member.
+    /// Intercepts a message that answers the question to an added member. Returns whether it was one.
     pub(super) fn takes_answer(
         &mut self,
         from: End,
@@ -174,12 +174,12 @@ impl World<'_> {
         if let (Message::StatusResponse(answer), change @ Change { token: None, .. }) =
             (message, &mut self.changes[index])
         {
-            // The answer to an introduction repeats the run.
+            // A member confirms its introduction by repeating the number of its run.
             if matches!(Named::from(message.clone()), Named::InquiryResponse(answer) if answer.doubt.is_some_and(|doubt| doubt.run == answer.number))
             {
                 change.told.insert(from.node);
             }
-            // A process that has started since the review is not the one that the primary knows.
+            // Answers after the review are ignored: they may come from a restarted process, which the primary does not know.
             change.answers.extend(change.reviewed.is_none().then_some((from, (*answer, announcement))));
         }
         true
@@ -222,7 +222,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Whether the primary takes the change with these answers.
+    /// Whether the primary accepts the change, given these answers.
     fn review(&mut self, index: usize, probes: Vec<Probe>) -> bool {
         let (primary, proposal) = (self.changes[index].primary, self.changes[index].proposal.clone());
         self.wake_soon(primary);
@@ -253,14 +253,14 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A primary has executed its change, which begins the configuration with this number.
+    /// Records that a primary has executed its change, which begins the configuration with this number.
     pub(super) fn change_is_done(&mut self, token: u64, number: u32) {
         for change in self.changes.iter_mut().filter(|change| change.token == Some(token)) {
             change.is_done = change.configuration == number;
         }
     }
 
-    /// A replica has handled invitations, and has marked its directory.
+    /// Records that a replica has handled these invitations, and so has marked its directory.
     pub(super) fn note_invitations(&mut self, to: End, invitations: &[(usize, u32)]) {
         for &(from, configuration) in invitations {
             let from = self.end(from);
@@ -272,12 +272,12 @@ impl World<'_> {
         }
     }
 
-    /// Whether the set knew this directory when it added its member, and has told it so.
+    /// Whether a completed change added this node, and introduced or invited its directory.
     fn is_introduced(&self, node: usize) -> bool {
         self.changes.iter().any(|change| change.is_done && change.told.contains(&node))
     }
 
-    /// The operator vouches for a directory if it has never voted, which is always true to say.
+    /// The operator vouches for a waiting directory if it has never voted. That is always safe, because it has lost nothing.
     pub(super) fn vouch(&mut self, node: usize) {
         let known = &self.nodes[node];
         let waits = known
@@ -297,8 +297,8 @@ impl World<'_> {
         }
     }
 
-    /// Vouches for the new directories that the set does not know, but only where the manual says that they wait: no sound
-    /// majority runs, and a member cannot answer, the sound ones are too few, or a change is undecided.
+    /// Vouches for new directories that were not introduced, but only where the manual says that they wait for it. That is when no sound
+    /// majority runs, and in addition a member cannot answer, the sound members are too few, or a change is undecided.
     pub(super) fn vouch_where_needed(&mut self) {
         let has_promised = |run: &Process| run.core().promised() > Ballot::EMPTY;
         let is_begun = self
@@ -307,7 +307,7 @@ impl World<'_> {
             .any(|node| node.standing != Standing::New || node.process.as_ref().is_some_and(has_promised));
         let may_vote =
             |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
-        // A sound majority admits them by itself.
+        // A sound majority admits new directories without an operator.
         let has_majority = self.has_majority(|node| self.is_sound(node) && !self.absent.contains(&node));
         if is_begun
             && !has_majority

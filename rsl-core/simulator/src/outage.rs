@@ -1,5 +1,5 @@
-//! Faults that stay. One sound majority is healed and connected, and everything outside it may be broken for good. That majority has to
-//! serve within ten election delays, plus the time that bytes need, and no operator helps it.
+//! Lasting faults. One sound majority is healed and connected, and all other members may stay broken. That majority has to serve within ten
+//! election delays plus the time of its transfers, without an operator.
 
 use std::time::Duration;
 
@@ -9,26 +9,26 @@ use super::world::{Check, Conditions, Event, Phase, World};
 use rsl_core_protocol::engine::{Command, Consensus as _, Wait};
 use rsl_core_protocol::types::{Decree, Instant};
 
-/// Longer than any outage.
+/// The duration of a fault that must outlast its outage.
 const FOR_GOOD: Duration = Duration::from_secs(36_000);
-/// A fault stays for so many election delays and answers at least, because a broken member may disturb the majority again and again.
+/// An outage lasts at least this many election delays and answers, because a broken member may disturb the majority repeatedly.
 const DELAYS: u32 = 8;
 const ANSWERS: u32 = 5;
-/// So many faults may follow each other, so that a back-off can build up.
+/// Up to this many outages follow each other, so that a back-off can build up.
 const MOST_FAULTS: u64 = 4;
-/// The longest time until a member that is down runs, and that for a small copy with the restart or the load after it.
+/// The longest time to start a member that is down, and the longest time for a small copy with the restart or load after it.
 const START: Duration = Duration::from_secs(1);
 const COPY: Duration = Duration::from_secs(2);
 
-/// The time of one fault, or that after its repair. No pause in it may exceed the bound.
+/// One outage, or the time after its repair. No pause between two answers may exceed [`World::time_bound`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outage {
-    /// The faults that are still to come.
+    /// How many more outages follow this one.
     faults: u64,
-    /// It lasts for so many more answers, and until this time.
+    /// The outage lasts for this many more answers, and at least until `until`.
     answers: u32,
     until: Instant,
-    /// When the present pause began, and how far the set was then.
+    /// When the present pause in the answers began, and the set's progress at that time.
     since: Instant,
     before: Option<Mark>,
 }
@@ -41,7 +41,7 @@ struct Mark {
 }
 
 impl World<'_> {
-    /// Whether the members that are sound, and not outside, suffice. Legacy members give no bound.
+    /// Whether the sound members that do not stay broken are a majority. Always false with legacy members, which have no time bound.
     pub(super) fn has_sound_majority(&self) -> bool {
         let counts =
             |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
@@ -97,7 +97,7 @@ impl World<'_> {
                 conditions.hung_disk = until;
                 "has a disk that hangs"
             }
-            // Without the switches such a primary stays, which GUARANTEES says.
+            // GUARANTEES covers a hung application only with the switches of a new service. Without them, such a primary is not replaced.
             4 if self.plan.all_watch_execution() => {
                 conditions.hung_execution = until;
                 "has an application that hangs"
@@ -116,8 +116,8 @@ impl World<'_> {
             _ => "runs",
         };
         self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {what} for good"));
-        // Without a pre-vote, a member that does not hear the primary deposes it in every election delay. GUARANTEES says that a
-        // message which takes longer may then never arrive.
+        // Without a pre-vote, a member that does not hear the primary deposes it once per election delay, so a slower packet may never
+        // arrive. `docs/CALLBACKS.md` names this weakness of a ported service's defaults.
         let may_disturb = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
         if may_disturb && (what == "runs" || self.rng.chance(500)) {
             self.break_links(node, until);
@@ -149,16 +149,16 @@ impl World<'_> {
         }
     }
 
-    /// The bound of GUARANTEES, after so many copies.
+    /// The time within which GUARANTEES promises an answer, if members have made this many copies meanwhile.
     pub(super) fn time_bound(&self, copies: u64) -> Duration {
         let plan = &self.plan;
         let copies = u32::try_from(copies.min(4)).unwrap_or(0);
         let bytes = plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * copies;
-        // A sound source whose connection has died earlier is avoided for a second timeout, although it may be needed [XFER-53].
+        // A sound source whose connection has died costs two timeouts: the learner avoids it for a second one, even if needed [XFER-53].
         let cost = |(source, timeout): (&usize, &Duration)| {
             *timeout * if self.outside.contains(source) { 1 } else { 2 }
         };
-        // The restart after a copied checkpoint forgets which sources were silent.
+        // Each copy can repeat these waits, because the restart after a copied checkpoint forgets which sources were silent.
         let silence = self.silent_sources.iter().map(cost).sum::<Duration>() * (1 + copies);
         silence + plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default() + bytes + plan.copy_takes
     }
@@ -210,7 +210,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A member that is not broken, knows its configuration, and does not vote yet.
+    /// Finds a member that is not broken and knows its configuration, but does not vote yet.
     fn waits_for_admission(&self) -> Option<usize> {
         let waits = |node: &usize| {
             let wait = self.nodes[*node].process.as_ref().and_then(|run| run.core().waits_for());
@@ -219,7 +219,7 @@ impl World<'_> {
         self.checker.history.members().into_iter().filter_map(node_of).find(waits)
     }
 
-    /// Repairs the others. What has hung continues.
+    /// Repairs the members that stayed broken, and resumes their hung work.
     fn repair_outside(&mut self) {
         self.trace.note(self.now, &[32], || "the outage ends".to_owned());
         self.network.heal();

@@ -28,12 +28,12 @@ pub(super) enum FileTask {
     Scrub,
 }
 
-/// What is needed behind the newest checkpoint is still served [XFER-42].
+/// Checks that the replica still serves the log entries after its newest checkpoint [XFER-42].
 fn check_served(node: usize, process: &Process) -> Check {
     let status = process.core().status();
     let needed = status.log_range.checkpointed_decree.min(status.executed).next();
     if process.core().is_model() {
-        // The old library may drop too much [HARD-373].
+        // The legacy library may drop too many log files [HARD-373].
         return Ok(());
     }
     let files = process.files.index().files();
@@ -46,7 +46,7 @@ fn check_served(node: usize, process: &Process) -> Check {
 }
 
 impl World<'_> {
-    /// Counts a boundary between two actions. True if the replica dies at it, or is gone.
+    /// Counts down the fuse of a process between two actions. Returns true if the replica dies here, or is already gone.
     pub(super) fn dies(&mut self, end: End) -> bool {
         let Some(process) = self.process(end) else { return true };
         if process.fuse != Some(0) {
@@ -106,7 +106,7 @@ impl World<'_> {
                 if before == after { format!("{after:?}") } else { format!("{before:?} -> {after:?}") };
             format!("node {node} turn: {count} events, {role}, {} actions", actions.len())
         });
-        // The old library as a sole member proposes a change and leaves its configuration in one turn.
+        // As the sole member, a legacy replica can propose a change and leave its configuration in the same turn.
         self.check_records(node, &actions, before == Role::Primary || after == Role::Primary)?;
         self.perform(end, actions)?;
         if self.process(end).is_some() {
@@ -124,7 +124,7 @@ impl World<'_> {
         let Process { node, sockets, peers, announced, last_send, clock, .. } = process;
         let (mut now, read_at) = (clock.shows(self.now), clock.shows(self.now));
         if process.frozen_until == self.now {
-            // The process has frozen just before it reads its sockets. It reads them one after the other, each to its end.
+            // The process froze just before it read its sockets. It then drains them one after the other, in a random order.
             let order = self.rng.bits() | 1;
             now = clock.shows(std::mem::replace(&mut process.frozen_at, self.now));
             sockets.sort_by_key(|event| match event {
@@ -136,7 +136,7 @@ impl World<'_> {
         let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
         let mut sockets =
             Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
-        // The other half of the turns skips steps, as a replica does.
+        // Every second turn also runs the steps that a short turn skips, and panics if they have an effect. The others are not checked.
         let now = match self.counts.turns % 2 {
             0 => node.checked_turn(&mut sockets, &mut actions),
             _ => node.turn(&mut sockets, &mut actions),
@@ -149,7 +149,7 @@ impl World<'_> {
         Ok(actions)
     }
 
-    /// A reader may come at any moment, so nobody knows a later decree than a member with a lease.
+    /// Checks that no replica knows a later chosen decree than a lease holder, because the holder may answer a read at any moment.
     fn check_leases(&self) -> Check {
         let running = || {
             self.nodes.iter().enumerate().filter_map(|(node, known)| Some((node, known.process.as_ref()?)))
@@ -209,7 +209,7 @@ impl World<'_> {
                 let others = configuration.members.nodes.iter().map(|peer| peer.id);
                 process.peers = others.filter(|id| *id != member(node)).collect();
                 process.begins = configuration.initial_decree;
-                // A restored directory has a configuration of its own set.
+                // A restored directory belongs to another set, so its configuration is not in this history.
                 if !self.is_restored(node) {
                     self.checker.entered(node, configuration.number, configuration.members.nodes.len())?;
                 }
@@ -230,7 +230,7 @@ impl World<'_> {
             Action::GiveBack(writes) => {
                 self.checker.returned(&writes);
                 if process.machine.service().is_some() {
-                    // `Replicated` takes these aborts at once.
+                    // `Replicated` handles these aborts at once, without the callback thread.
                     return writes
                         .into_iter()
                         .try_for_each(|(write, fate)| self.aborted(end, write.token.0, fate.into()));
@@ -313,7 +313,7 @@ impl World<'_> {
         }
     }
 
-    /// The engine says something that an honest, undamaged cluster never gives reason for.
+    /// Checks a report of the engine. Without a liar, only reports about slowness and lost majorities are expected.
     fn report(&mut self, node: usize, report: &Report) -> Check {
         self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
         if self.plan.liar.is_some() {

@@ -1,4 +1,4 @@
-//! What a seed means: the cluster, its settings, the weather of the network, and the faults with their times.
+//! What a seed determines: the cluster, its settings, the network's delays and losses, and the faults with their times.
 
 mod defaults;
 mod fault;
@@ -27,9 +27,9 @@ pub(super) use service::{Incident, Service};
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;
 
-/// A packet of this size is a long one.
+/// A packet of at least this size counts as long, and takes [`Plan::long_packet_takes`] to arrive.
 pub(super) const LONG_PACKET: usize = 30_000;
-/// How long a healed cluster of our replicas may take.
+/// How long a healed cluster without legacy members may take for each goal of the liveness phase.
 const LIVENESS: Duration = Duration::from_secs(120);
 
 /// How much is simulated for a seed.
@@ -39,9 +39,8 @@ pub enum Profile {
     Ci,
     /// Longer runs.
     Nightly,
-    /// Clusters of three and five, some members being the model of the old library. Any 240 seeds in a row cover every
-    /// split in every version. Faults that a replica of the old library is known not to survive are left out, see
-    /// `docs/TESTING.md`.
+    /// Clusters of three and five, in which some members run the model of the legacy library. Any 240 consecutive seeds cover every split
+    /// in every version. Faults that a legacy replica is known not to survive are left out, see `docs/spec/verification.md`.
     Mixed,
     /// Short runs with many votes in flight. Configurations change and logs are deleted often, so that deposed primaries with
     /// a long tail of votes have to copy checkpoints.
@@ -54,8 +53,8 @@ pub enum Profile {
     Minority,
     /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault model.
     Swarm,
-    /// Small sets with the defaults that ship, and the slips of an operator: twins, differing lists of members, old and wiped
-    /// directories, restored machines, and a second set. It has a driver of its own.
+    /// Small sets with the shipped defaults, and an operator's mistakes: two processes with one id, differing lists of members, old and
+    /// wiped directories, restored machines, and a second set. This profile has its own driver.
     Belonging,
 }
 
@@ -64,7 +63,7 @@ pub enum Profile {
 pub(super) struct Weather {
     pub(super) delay: Duration,
     pub(super) jitter: Duration,
-    /// In 1000 messages.
+    /// This rate and the following ones are per 1000 messages.
     pub(super) lost: u64,
     pub(super) doubled: u64,
     pub(super) damaged: u64,
@@ -75,7 +74,7 @@ pub(super) struct Weather {
 }
 
 impl Weather {
-    /// The weather of the liveness phase.
+    /// The network of the liveness phase: short delays, and no faults.
     pub(super) const FAIR: Weather = Weather {
         delay: Duration::from_micros(200),
         jitter: Duration::from_micros(300),
@@ -92,20 +91,20 @@ impl Weather {
 pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) versions: Vec<ProtocolVersion>,
-    /// Which nodes are the model of the old library.
+    /// Which nodes begin as the model of the legacy library.
     pub(super) models: Vec<bool>,
-    /// Members of the first configuration; the other nodes may join later.
+    /// The size of the first configuration. The other nodes may join later.
     pub(super) initial: usize,
-    /// The first members are not given to the replicas but to one Bootstrap call.
+    /// The replicas start without a list of members, and a Bootstrap call supplies it.
     pub(super) bootstrap: bool,
-    /// Lowest version that is used.
+    /// The lowest protocol version that any node uses.
     pub(super) lowest: ProtocolVersion,
-    /// Restarts may come with another version.
+    /// A restart may change the node's protocol version.
     pub(super) upgrades: bool,
     pub(super) settings: Settings,
-    /// The timers and switches are those that ship.
+    /// The shipped defaults that supply the timers and switches. `None`: they are drawn.
     pub(super) defaults: Option<Defaults>,
-    /// Every other start of a member has these in their place.
+    /// Half of the starts, drawn at random, use these defaults instead of `settings`.
     pub(super) other_defaults: Option<Defaults>,
     pub(super) retention: Retention,
     pub(super) weather: Weather,
@@ -117,16 +116,16 @@ pub(super) struct Plan {
     pub(super) writes: u64,
     pub(super) long_requests: bool,
     pub(super) sync: Duration,
-    /// Turns go on while the log is written, as the contract of effects allows; else the loop waits.
+    /// Turns continue while the log is written, as the contract of effects allows. Otherwise the loop waits for the write.
     pub(super) writes_aside: bool,
-    /// Logs are written over so many zeroes at a time; never where old replicas are [DEC-20].
+    /// How many bytes of a log are preallocated with zeroes at a time. It is 0 in a cluster with legacy replicas [DEC-20].
     pub(super) zeroes_ahead: usize,
     /// Logs are made durable by a journal, whose files have this size.
     pub(super) journal: Option<u64>,
     /// The journal is in persistent memory.
     pub(super) journal_in_memory: bool,
     pub(super) safety: Duration,
-    /// The nodes whose application may fail to load a checkpoint.
+    /// The nodes whose application often fails to load a checkpoint.
     pub(super) frail: Vec<usize>,
     /// A primary that hands over continues as a secondary.
     pub(super) steps_down_in_place: bool,
@@ -134,17 +133,17 @@ pub(super) struct Plan {
     pub(super) repairs: bool,
     /// How many votes a primary may have in flight (version 7).
     pub(super) window: Option<Window>,
-    /// The node whose words may be wrong in one value: only where the others are a majority of ours.
+    /// The node that may report one wrong value. There is one only if the other members are a majority, and none of them is legacy.
     pub(super) liar: Option<usize>,
     /// A minority stays broken when the other faults end.
     pub(super) loses_minority: bool,
-    /// Any number of members may lose something at once. The set may stop then, but must stay right.
+    /// Any number of members may lose data at once. The set may then stop serving, but the safety rules still hold.
     pub(super) exceeds_model: bool,
-    /// The share of the members of a change that do not vote, in 1000.
+    /// Per 1000 members of a new configuration, how many are non-voting.
     pub(super) non_voting: u64,
     pub(super) service: Service,
     pub(super) node: NodePlan,
-    /// A primary refuses a change without a majority.
+    /// A primary refuses a change of members unless a majority of the new members runs.
     pub(super) checks_changes: bool,
     /// The node that asks for leadership.
     pub(super) preferred: Option<usize>,
@@ -152,9 +151,9 @@ pub(super) struct Plan {
     pub(super) copy_takes: Duration,
     /// How long a packet with a [`Fault::LongRequest`] takes, also when the faults have ended.
     pub(super) long_packet_takes: Duration,
-    /// The share of the ends of a process that another fault of the plan follows at the same node, in 1000.
+    /// Per 1000 ends of a process, how often another fault of the plan then hits the same node.
     pub(super) follow_ups: u64,
-    /// The share of the changes of a role at which the node is cut off for a moment, in 1000.
+    /// Per 1000 role changes, how often the node's outgoing messages are then blocked for a moment.
     pub(super) interruptions: u64,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
@@ -178,7 +177,7 @@ impl Plan {
         let loses_minority = profile == Profile::Minority;
         let pipelines =
             profile == Profile::Pipelining || ((damages || loses_minority) && seed.is_multiple_of(2));
-        // New members need string ids, which a mixture of version 4 or higher has.
+        // New members need string ids, so a mixed cluster must have version 4 or higher.
         let reconfigures = rng.chance(if pipelines { 600 } else { 300 })
             && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
         let bootstrap = rng.chance(if reconfigures { 500 } else { 50 })
@@ -222,14 +221,14 @@ impl Plan {
         faults.extend(errands(&mut Rng::new(seed, 3), members, safety));
         let models: Vec<bool> =
             (0..members).map(|node| mixture.is_some_and(|mixture| mixture.is_model(node))).collect();
-        // What is not bootstrapped yet has no majority to spare.
-        // Old replicas, also those that join later, believe it.
+        // A liar needs a set that can spare a member, which a set before its bootstrap cannot. And no other node may be legacy, not even
+        // one that joins later, because legacy replicas believe the liar.
         let harmless = |liar: usize| (0..members).all(|node| node == liar || !models[node]);
         let lie = lie(&mut Rng::new(seed, 5), &models[..initial], frail, safety)
             .filter(|(node, ..)| !bootstrap && !loses_minority && harmless(*node));
         let liar = lie.as_ref().map(|(node, ..)| *node);
         faults.extend(lie.map(|(node, at, says)| (at, Fault::Misreport { node, says })));
-        // Legacy members do not know that a member returns, and one that says wrong things misleads it.
+        // Legacy members do not notice that a member has lost data, and a liar would mislead that member during its admission.
         if liar.is_none() && (mixture.is_none() || !reconfigures) {
             faults.extend(losses(&mut Rng::new(seed, 6), members, safety));
         }
@@ -307,10 +306,10 @@ impl Plan {
         self
     }
 
-    /// How long a healed cluster may take until it acknowledges requests again, and again until all are equal.
+    /// How long a healed cluster may take to acknowledge requests again. It then gets as long again to converge.
     pub(super) fn patience(&self) -> Duration {
         if self.models.contains(&true) {
-            // An old candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
+            // A legacy candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
             LIVENESS + self.slowest_delay() * 45
         } else {
             // An election may need several long packets in a row.
@@ -318,25 +317,25 @@ impl Plan {
         }
     }
 
-    /// The first members, with the ids 1, 2, and so on, which every version can say.
+    /// The first members. Their ids are 1, 2, and so on, which every protocol version can encode.
     pub(super) fn members(&self) -> Arc<MemberSet> {
         member_set(0..self.initial)
     }
 }
 
-/// Which nodes of a mixed cluster are what, and in which version.
+/// The makeup of a mixed cluster: which nodes are legacy, and the protocol version.
 #[derive(Clone, Copy, Debug)]
 struct Mixture {
     members: usize,
-    /// Bit i: node i is a model.
+    /// Bit i is set if node i runs the model of the legacy library.
     models: u64,
     version: ProtocolVersion,
-    /// All nodes start in that version, not in that or a higher one.
+    /// All nodes start in `version`. Otherwise each starts in that version or a higher one.
     uniform: bool,
 }
 
 impl Mixture {
-    /// Counts through all of them: the splits of three in all versions, then those of five.
+    /// Consecutive seeds enumerate all mixtures: the splits of three members in all versions, then the splits of five.
     fn of(seed: u64) -> Mixture {
         let (index, round) = (seed % 240, seed / 240);
         let (members, index) = if index < 48 { (3, index) } else { (5, index - 48) };
@@ -345,7 +344,7 @@ impl Mixture {
         Mixture { members, models: index % splits, version, uniform: round % 2 == 0 }
     }
 
-    /// Who joins later is of the kind of a first member.
+    /// Whether a node is legacy. Nodes that join later repeat the pattern of the first members.
     const fn is_model(&self, node: usize) -> bool {
         self.models >> (node % self.members) & 1 == 1
     }
@@ -398,7 +397,7 @@ fn versions(rng: &mut Rng, members: usize, lowest: ProtocolVersion) -> Vec<Proto
     }
 }
 
-/// The versions from one on.
+/// All protocol versions from `lowest` on.
 pub(super) fn at_least(lowest: ProtocolVersion) -> Vec<ProtocolVersion> {
     ProtocolVersion::ALL.into_iter().filter(|version| *version >= lowest).collect()
 }
@@ -409,7 +408,7 @@ fn settings(defaults: Option<Defaults>, rng: &mut Rng) -> Settings {
 }
 
 fn drawn_settings(rng: &mut Rng) -> Settings {
-    // Nobody stands against a primary that sends its heartbeats in time, on clocks that differ.
+    // The timeouts are multiples of the heartbeat interval, so that punctual heartbeats prevent elections although the clocks differ.
     let heartbeat = rng.millis(200, 1_000);
     Settings {
         member: MemberId::EMPTY,

@@ -19,7 +19,7 @@ use rsl_core_protocol::wire::{Announcement, Message};
 
 /// The data directory on every disk.
 pub(super) const DIRECTORY: &str = "data";
-/// The directory of its journal.
+/// The directory of the journal on every disk.
 pub(super) const JOURNAL: &str = "journal";
 
 /// A replica's clock: it starts anywhere and runs a little fast or slow.
@@ -27,7 +27,7 @@ pub(super) const JOURNAL: &str = "journal";
 pub(super) struct Clock {
     started: Instant,
     offset: Duration,
-    /// Its seconds per thousand seconds.
+    /// How many seconds the clock advances in 1000 true seconds.
     rate: u64,
 }
 
@@ -38,13 +38,13 @@ impl Clock {
         Clock { started: now, offset, rate }
     }
 
-    /// What it shows.
+    /// The clock's reading at the true time `now`.
     pub(super) fn shows(&self, now: Instant) -> Instant {
         let ran = u64::try_from(now.since(self.started).as_micros()).unwrap_or(u64::MAX);
         Instant(ran.saturating_mul(self.rate) / 1000) + self.offset
     }
 
-    /// When it will show `local`.
+    /// The true time at which the clock will show `local`.
     pub(super) fn when(&self, local: Instant) -> Instant {
         let ran = (local - self.offset).0;
         self.started + Duration::from_micros(ran.saturating_mul(1000).div_ceil(self.rate))
@@ -74,32 +74,32 @@ pub(super) struct Process {
     pub(super) clock: Clock,
 
     // The loop.
-    /// The events of its other threads, and those of the network.
+    /// Events from the process's other threads. Those from the network are in `sockets`.
     pub(super) mailbox: Vec<NodeEvent>,
     pub(super) sockets: Vec<NodeEvent>,
-    /// Another thread has asked it to end.
+    /// Another thread has asked the loop to stop, for this reason.
     pub(super) stop: Option<StopReason>,
-    /// It is in a write, and runs no turn before.
+    /// The loop runs no turn before this time, because it waits for a write or is frozen.
     pub(super) blocked_until: Instant,
     /// Nothing of the process runs between these times.
     pub(super) frozen_at: Instant,
     pub(super) frozen_until: Instant,
     pub(super) wake_at: Option<Instant>,
-    /// Turns since time has moved.
+    /// The number of turns since time last advanced.
     pub(super) spins: u32,
-    /// Actions and steps until it dies.
+    /// The process dies after this many more actions and steps.
     pub(super) fuse: Option<u32>,
 
     // The log.
     pub(super) write: Option<Write>,
     pub(super) batches: Vec<Batch>,
     pub(super) space: SpaceCheck,
-    /// The time of the turn of the last batch, and what it knew to be chosen as a voter.
+    /// The time of the turn that produced the last batch, and the last decree that the replica then knew to be chosen, as a voter.
     pub(super) last_turn: Option<(Instant, Decree)>,
 
     // The network.
     pub(super) peers: Vec<MemberId>,
-    /// Its announcement and its greeting. `None`: an old replica.
+    /// The replica's announcement and greeting. `None` for a legacy replica.
     pub(super) identity: Option<(Announcement, Message)>,
     /// The nodes whose answers carry an announcement.
     pub(super) announced: BTreeSet<usize>,
@@ -108,7 +108,7 @@ pub(super) struct Process {
 
     // The threads that call the application.
     pub(super) work: Option<Work>,
-    /// The thread of the loop does that work.
+    /// The loop's own thread runs `work`, in place of the execution thread.
     pub(super) is_lent: bool,
     pub(super) snapshot: Option<Box<SnapshotSave>>,
     pub(super) callbacks: VecDeque<CallbackTask>,
@@ -116,21 +116,21 @@ pub(super) struct Process {
     pub(super) last_change: LastChange,
 
     // What the checks remember.
-    /// The first decree of its configuration.
+    /// The first decree of the replica's configuration.
     pub(super) begins: Decree,
-    /// The node that it has last asked for votes.
+    /// The node from which the replica has last fetched votes.
     pub(super) last_source: usize,
-    /// The tokens of the requests that it has forwarded.
+    /// The tokens of the requests that the replica has forwarded.
     pub(super) forwarded: BTreeSet<u64>,
-    /// The last request it takes [PROTO-99].
+    /// The token of the last request that a draining primary accepts [PROTO-99].
     pub(super) last_request: Option<u64>,
-    /// The consistent reads that wait, each with the last decree that somebody had executed when it began.
+    /// The consistent reads that wait for their read index, each with the last decree that any replica had executed when it began.
     pub(super) reads: BTreeMap<ReadToken, Decree>,
-    /// Those that have their decree, which comes first.
+    /// The reads that have their read index: that index, and the decree from `reads`.
     pub(super) indexed_reads: VecDeque<(Decree, Decree)>,
-    /// It has to learn a part of its history anew [HARD-374].
+    /// The start found a gap in the history, which the replica has to fetch again [HARD-374].
     pub(super) relearns: bool,
-    /// Damage has taken promises or votes.
+    /// The start found that damage has destroyed promises or votes.
     pub(super) is_repaired: bool,
 }
 
@@ -188,12 +188,12 @@ impl Process {
         self.node.core()
     }
 
-    /// Whether it knows that it may not vote.
+    /// Whether the replica knows that its directory is in doubt, so that it may not vote.
     pub(super) fn must_relearn(&self) -> bool {
         self.core().must_relearn()
     }
 
-    /// The last decree that its log shows to be chosen, if it is one of ours and votes.
+    /// The last decree that the replica's log shows to be chosen. `None` if the replica is legacy or in doubt.
     pub(super) fn chosen_as_voter(&self) -> Option<Decree> {
         let core = self.core();
         (!core.is_model() && !core.must_relearn()).then(|| core.passed().min(core.accepted().previous()))

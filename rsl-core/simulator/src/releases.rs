@@ -46,7 +46,7 @@ impl World<'_> {
         is_over
     }
 
-    /// Notes a row of "What nobody can detect": the only voter starts with a bad build, and no digest in its log follows the mistake.
+    /// Notes a case of "What nobody can detect": the only voter starts with a bad build, and no digest in its log follows the mistake.
     pub(super) fn note_start_of_release(&mut self, node: usize) {
         let (Some((flaw, past)), Some(process)) = (self.nodes[node].build.flaw, &self.nodes[node].process)
         else {
@@ -83,7 +83,7 @@ impl World<'_> {
         }
     }
 
-    /// The set has taken the version of the bad build, so the mended build has that too.
+    /// The set has adopted the version of the bad build, so the operator gives the repaired build that version too.
     pub(super) fn roll_forward(&mut self, node: usize, why: &str) {
         let set =
             why.strip_prefix("the set has version ").and_then(|rest| rest.split(' ').next()?.parse().ok());
@@ -93,7 +93,7 @@ impl World<'_> {
         build.version = build.version.max(self.course.sound_version);
     }
 
-    /// A sound build never gets a spoiled state, and only a spoiled state is stopped [V7-58] [V7-59].
+    /// Checks that a sound build never gets a spoiled state, and that a member stops only if its state is spoiled [V7-58] [V7-59].
     pub(super) fn check_release(&self, node: usize, process: &Process) -> Check {
         let is_spoiled = process.machine.service().is_some_and(|service| service.is_spoiled());
         if is_spoiled && self.nodes[node].build.flaw.is_none() {

@@ -1,4 +1,4 @@
-//! Chance in the simulator: everything random comes from one seed through here.
+//! Random choices. All randomness in the simulator comes from one seed through this module.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ impl Rng {
         self.between(Duration::from_millis(low), Duration::from_millis(high))
     }
 
-    /// A duration up to `longest`, in which short ones of every order of magnitude are as likely as long ones.
+    /// A duration up to `longest`. Each of 14 binary orders of magnitude is equally likely.
     pub(super) fn any_scale(&mut self, longest: Duration) -> Duration {
         let scale = longest / (1 << self.below(14));
         self.between(scale / 2, scale)

@@ -14,20 +14,21 @@ use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_storage::{Disk as _, Listing, read_lineage, read_record};
 
-/// A replica has noticed deleted files by its first turn after this time.
+/// A replica must notice deleted files by its first turn after this much time.
 const NOTICES: Duration = Duration::from_secs(4);
 
-/// What has been done to the directory of a node.
+/// The operator's mistakes with the directory of one node.
 #[derive(Debug, Default)]
 pub(super) struct Slips {
-    /// The directory as it was, and the configuration at that time.
+    /// A copy of the directory that will be put back, and the number of the configuration when it was made.
     shelved: Option<(SimDisk, u32)>,
-    /// It has a backup of this decree, and so belongs to another set. Its messages may arrive for a long time.
+    /// The directory was restored from a backup of this decree, and so belongs to another set. `was_restored` stays set afterwards,
+    /// because its messages may arrive much later.
     restored: Option<Decree>,
     was_restored: bool,
-    /// Its files were deleted while it ran, and whether it has noticed. That ends when it has replaced them.
+    /// `Some` from the deletion of files under the running replica until it has replaced them. True once it has noticed.
     deleted: Option<bool>,
-    /// When it must have noticed.
+    /// The time by which the replica must have noticed the deletion.
     looks_at: Instant,
 }
 
@@ -36,7 +37,7 @@ impl Slips {
         self.deleted.is_some()
     }
 
-    /// The node gets another directory.
+    /// Resets the record when the node gets another directory.
     pub(super) const fn forget_directory(&mut self) {
         (self.restored, self.deleted) = (None, None);
     }
@@ -46,7 +47,7 @@ pub(super) fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
     read_record(disk, Path::new(DIRECTORY)).ok().flatten()
 }
 
-/// All logs were deleted, so one that continues a checkpoint is whole.
+/// Whether the replica has replaced its deleted files. All logs were deleted, so any log that continues a checkpoint is a new one.
 fn has_new_files(disk: &SimDisk) -> bool {
     let files = Listing::read(disk, Path::new(DIRECTORY)).unwrap_or_default();
     files
@@ -63,7 +64,7 @@ impl World<'_> {
         (number, members.clone())
     }
 
-    /// Keeps a copy of the disk of a node. If the volume is late, the node runs on an empty one meanwhile.
+    /// Keeps a copy of a node's disk, to put it back later. With `is_late`, the node runs on an empty disk meanwhile.
     pub(super) fn shelve(&mut self, node: usize, is_late: bool, lasts: Duration) {
         if !self.is_sound(node)
             || !self.may_lose(node)
@@ -81,7 +82,7 @@ impl World<'_> {
         self.after(lasts, Event::PutBack(node));
     }
 
-    /// Ends a restore, or puts an old directory back, whatever the others know by now.
+    /// Undoes a restore, or puts an old directory back, whether or not the others could notice.
     pub(super) fn put_back(&mut self, node: usize) {
         self.undo_restore(node);
         let Some((copy, number)) = self.nodes[node].slips.shelved.take() else { return };
@@ -99,9 +100,9 @@ impl World<'_> {
         self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
     }
 
-    /// A damaged identity file takes the generation, so the others may take the directory for an old one.
+    /// A damaged identity file loses the directory's generation, so the others may take the directory for an old one.
     pub(super) fn note_generation_loss(&mut self, node: usize) {
-        // The warning about that file asks the operator whether the directory is the member's own.
+        // The warning about that file makes the operator check the directory, and undo a restore.
         if read_lineage(&self.nodes[node].disk, Path::new(DIRECTORY)).is_err() {
             self.undo_restore(node);
         }
@@ -150,7 +151,7 @@ impl World<'_> {
         self.nodes.get(node).is_some_and(|node| node.slips.was_restored)
     }
 
-    /// The operator follows the message of the replica, and gives it an empty directory.
+    /// Undoes a restore: the operator follows the replica's message, and gives it an empty directory.
     pub(super) fn undo_restore(&mut self, node: usize) {
         if self.is_restored(node) {
             self.crash(node, Crash::Kill, Duration::from_millis(100));
@@ -186,7 +187,7 @@ impl World<'_> {
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }
 
-    /// Before a start: what a replica has not replaced in its last run is lost.
+    /// Before a start, counts the deleted files that the last run has not replaced as a loss of all logs.
     pub(super) fn count_deleted_files(&mut self, node: usize) {
         if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
             self.note_loss(node, Loss::AllLogs);
@@ -204,7 +205,7 @@ impl World<'_> {
         }
     }
 
-    /// After a turn of a node.
+    /// Checks after a node's turn that it reacts correctly to moved, deleted and restored files.
     pub(super) fn watch_slips(&mut self, node: usize) -> Check {
         self.check_identity_is_known()?;
         self.watch_witnesses(node);
@@ -222,7 +223,7 @@ impl World<'_> {
         }
         known.slips.deleted =
             known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
-        // It looks beside the loop, which a process or a disk that stands still puts off.
+        // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the deadline.
         let stands_until =
             process.frozen_until.max(known.conditions.slow_disk).max(known.conditions.hung_disk);
         known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + NOTICES);

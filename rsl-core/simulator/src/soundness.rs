@@ -1,6 +1,6 @@
 //! The fault model of `docs/GUARANTEES.md`: which members are sound, and when the set has to serve.
 //!
-//! The simulator keeps this account itself. It knows what it has taken from a directory, and does not ask the engine.
+//! The simulator tracks this itself. It knows what it has taken from a directory, and does not ask the engine.
 
 use super::plan::node_of;
 use super::world::World;
@@ -8,14 +8,14 @@ use legacy_model::Core;
 use rsl_core_protocol::engine::Wait;
 use rsl_core_protocol::types::{Decree, MemberSet};
 
-/// What a directory is worth to its set.
+/// Whether a directory has all that its member has promised and acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It has never voted, and so has lost nothing. The set cannot know that.
+    /// The member has never voted, and so has lost nothing. The set cannot know that.
     New,
-    /// It has all that it has promised and acknowledged.
+    /// The directory has every promise and every acknowledged vote.
     Sound,
-    /// It has lost something, and has not voted since.
+    /// The directory has lost data, and the member has not voted since.
     Lost,
 }
 
@@ -24,13 +24,13 @@ pub(super) fn nodes_of(members: &MemberSet) -> Vec<usize> {
     members.nodes.iter().filter_map(|node| node_of(node.id)).collect()
 }
 
-/// Those of them that vote.
+/// The voting nodes of a member set.
 pub(super) fn voters_of(members: &MemberSet) -> Vec<usize> {
     members.voters().filter_map(|node| node_of(node.id)).collect()
 }
 
 impl World<'_> {
-    /// A member that votes, and would also do so after a restart, is sound.
+    /// Marks a member as sound once it votes, and would also be allowed to vote after a restart.
     pub(super) fn note_standing(&mut self, node: usize) {
         let known = &mut self.nodes[node];
         known.has_lost_store &= known.process.as_ref().is_none_or(|run| run.state.progress.lacks_state());
@@ -56,8 +56,8 @@ impl World<'_> {
         self.is_intact(node) && self.nodes[node].standing == Standing::Sound
     }
 
-    /// The voting members of the configurations that the set depends on: the newest, and those before it back to one in which a
-    /// member has voted that `counts`.
+    /// The voters of each configuration that the set depends on. These are the newest one and its predecessors, back to the latest in which
+    /// a member selected by `counts` has voted.
     fn needed_configurations(&self, counts: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
         let mut needed = Vec::new();
         for (number, _, members) in self.checker.history.configurations().rev() {
@@ -71,13 +71,13 @@ impl World<'_> {
         needed
     }
 
-    /// Whether every majority includes a member that `counts`.
+    /// Whether every majority includes a member that `counts` selects.
     pub(super) fn meets_every_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
         let others = |nodes: &[usize]| nodes.iter().filter(|node| !counts(**node)).count();
         self.needed_configurations(&counts).iter().all(|nodes| others(nodes) <= nodes.len() / 2)
     }
 
-    /// Whether the members that count are a majority.
+    /// Whether the members that `counts` selects are a majority, in every configuration that the set depends on.
     pub(super) fn has_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
         let counted = |nodes: &[usize]| nodes.iter().filter(|node| counts(**node)).count();
         self.needed_configurations(&counts).iter().all(|nodes| counted(nodes) > nodes.len() / 2)
@@ -94,12 +94,12 @@ impl World<'_> {
         self.absent.is_empty() && self.plan.liar.is_none() && !self.nodes.iter().any(|node| node.is_stranded)
     }
 
-    /// Whether a directory may be unable to return before a majority has decided something: a change of members that an intact
-    /// replica has accepted, or the decree of a vote which only that directory has held.
+    /// Whether the admission of a member may have to wait until a majority decides something: a change of members that an intact replica
+    /// has accepted, or a decree whose vote only that member has held.
     pub(super) fn returns_need_a_majority(&self) -> bool {
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core().status().accepted);
         let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
-        // Journal entries that do not fit their log still prove their votes.
+        // Journal entries that do not fit their log still prove that the member once had these votes.
         let is_only_in_journal = |decree: Decree| {
             self.plan.journal.is_some()
                 && decree <= self.checker.history.last_proposed()
@@ -123,15 +123,14 @@ impl World<'_> {
                 && self.meets_every_majority(|node| self.is_intact(node)))
     }
 
-    /// Whether these can be the next members: where one says something wrong, as good as silence at worst, the sound ones
-    /// are a majority.
+    /// Whether these nodes may be the next members. With a liar, which at worst counts as silent, the sound ones must be a majority.
     pub(super) fn can_follow(&self, members: &[usize]) -> bool {
         self.plan.liar.is_none()
             || members.iter().filter(|node| self.is_sound(**node)).count() > members.len() / 2
     }
 
-    /// Whether anything would still show that a configuration has a history, if this node had nothing. Otherwise its members
-    /// cannot tell themselves from a new set. A majority founds the first configuration; later ones need all members.
+    /// Whether other members would still show that each configuration has a history, if this node lost everything. Otherwise the members
+    /// look like a new set. A majority can found the first configuration, and later ones need all their members.
     pub(super) fn leaves_a_witness(&self, node: usize, from_configuration: u32) -> bool {
         let is_witnessed = |(number, first, members): (u32, Decree, &MemberSet)| {
             let nodes = voters_of(members);

@@ -1,4 +1,4 @@
-//! Starts a simulated replica with the start that ships, and checks what that has found.
+//! Starts a simulated replica with the production start-up code, and checks what that code has recovered.
 
 use std::cell::Cell;
 use std::io;
@@ -38,17 +38,17 @@ pub(super) fn file_settings(plan: &Plan, node: usize) -> FileSettings {
 
 /// Why a replica did not start.
 pub(super) enum NoStart {
-    /// The disk failed, as it was told to.
+    /// An injected disk failure has ended the start.
     Disk,
-    /// The disk lies, and it said so: loudly, and without having done anything.
+    /// The start has refused, with this message, because of damage, lost data or a rejected checkpoint.
     Refused(String),
-    /// The application's state does not fit a directory that has lost something. The operator empties it, as the message says.
+    /// The store does not fit a directory that has lost data. The operator empties the store, as the message says.
     Store,
-    /// The only member has lost its store.
+    /// The member has lost its store, and has nobody to copy a state from.
     NoSource,
     /// The service has a mistake, or is too old for its set.
     Service(String),
-    /// It should have started.
+    /// The start has broken a rule, or has failed without a reason.
     Violation(Violation),
 }
 
@@ -70,21 +70,21 @@ pub(super) struct Start<'a> {
     pub(super) build: &'a Build,
     pub(super) has_lost_store: bool,
     pub(super) last_stop: Option<StopReason>,
-    /// Its disk may fail: a failed start proves nothing.
+    /// The disk may fail, so a failed start is no violation.
     pub(super) faulty: bool,
     pub(super) refuses_saves: bool,
-    /// The application refuses so many checkpoints.
+    /// The application refuses to load this many checkpoints.
     pub(super) refused_loads: u32,
-    /// It is given the list of the founders.
+    /// The replica is given the list of the founders.
     pub(super) is_listed: bool,
-    /// Its directory has been damaged or has lost files, now or earlier.
+    /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
     pub(super) standing: Standing,
     pub(super) now: Instant,
 }
 
 impl Start<'_> {
-    /// Restores the replica and compares what it has found with what it had.
+    /// Restores the replica, and compares what it has found with what was durable before.
     pub(super) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
         let failed = |error: &dyn std::fmt::Display| {
             if self.faulty || self.disk.is_off() || self.store.has_died() {
@@ -167,7 +167,7 @@ impl Start<'_> {
         }
     }
 
-    /// A restart, and what it has found against what the replica had. The inner error: it does not start.
+    /// Runs one start and checks what it has found. The inner error says that the replica did not start, and the outer one is a violation.
     fn attempt(
         &self,
         restore: Option<OtherRestore<'_>>,
@@ -224,11 +224,11 @@ impl Start<'_> {
         Ok(started.map(|started| Found { started, machine, clock, mailbox }))
     }
 
-    /// The restart of the old library. `None`: it does not start, as a HARD clause tells, or has forgotten what it had
-    /// promised or accepted, which no cluster survives for certain. Then the disk is as before, but for what an operator
-    /// has to cut off, and ours is to do it.
+    /// Restarts with the legacy library's procedure. Returns `None` if that fails in a way that a HARD clause describes, or forgets a
+    /// promise or a vote, which no set is sure to survive. The disk is then reset, except that an operator cuts off torn records, and this
+    /// library's procedure does the restart instead.
     fn as_legacy(&self, rng: &mut Rng, checker: &mut Checker) -> Result<Option<Found>, Violation> {
-        // The old library writes through.
+        // The legacy library writes through, so all its writes are durable.
         self.disk.settle();
         let before = self.disk.keep();
         let died = Cell::new(false);
@@ -276,7 +276,7 @@ impl Start<'_> {
         files.map(|(path, file)| (path.clone(), *file)).collect()
     }
 
-    /// On a disk that is short of room, any start may delete what lies before the last two checkpoints.
+    /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the last two checkpoints.
     fn needed_files(&self) -> Vec<(PathBuf, usize)> {
         let decree = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
         let mut files = self.history_files();
@@ -292,7 +292,7 @@ impl Start<'_> {
         files
     }
 
-    /// A start in which the application has refused a sound checkpoint leaves the history for the next one [HARD-374].
+    /// Checks that a start keeps all history files for the next start, although the application has refused a sound checkpoint [HARD-374].
     fn check_untouched(&self, before: &[(PathBuf, usize)]) -> Result<(), Violation> {
         let after = self.history_files();
         match before.iter().find(|file| !after.contains(file)) {
@@ -308,7 +308,7 @@ impl Start<'_> {
         }
     }
 
-    /// Whether damage has taken promises or votes, and the directory knows it.
+    /// Whether damage has destroyed promises or votes, and the start has noticed that.
     fn has_forgotten(&self, recovered: &Recovered) -> bool {
         self.disk.has_been_harmed() && recovered.relearn.and_then(Promise::lost_in).is_some()
     }
@@ -352,7 +352,7 @@ impl Start<'_> {
     }
 }
 
-/// Part of the history is missing, and not all of it.
+/// Whether a part of the history is missing, but not all of it.
 fn is_gap(relearn: Option<Position>) -> bool {
     relearn.is_some_and(|relearn| Promise::lost_in(relearn).is_none())
 }
@@ -362,6 +362,6 @@ struct Found {
     started: Started<SimJournal>,
     machine: Machine,
     clock: Clock,
-    /// What the application has posted meanwhile.
+    /// The events that the application has posted during the start.
     mailbox: Vec<NodeEvent>,
 }

@@ -1,4 +1,4 @@
-//! The connections and pauses of a replica that copies a state on disk from another member.
+//! A replica copies a state on disk from another member: its connections, their faults, and the waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,32 +14,32 @@ use rsl_core_node::{Attempts, CopyPosition, CopyStep, Recipient, SPARES_PRIMARY}
 use rsl_core_protocol::types::Instant;
 use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, MAX_ANSWER, size};
 
-/// The pause between two looks at the attempts, or at the log.
+/// How often a copy checks its attempts, or whether the log has caught up with the copied state.
 const LOOK: Duration = Duration::from_millis(100);
-/// What arrives of a state between two looks. The real bytes all come at the end.
+/// The progress that a transfer reports at each poll. The real bytes all arrive at the end.
 const FLOW: usize = 1 << 20;
 
-/// How far a copy is.
+/// The progress of one state copy.
 #[derive(Default)]
 pub(super) struct StateCopy {
     attempts: Option<Attempts<usize>>,
     connections: Vec<Connection>,
     /// All that a source has sent.
     received: Option<Vec<u8>>,
-    /// That of a complete copy which waits for the log, and since when. Its file cannot be kept between two events, so it is written
-    /// again.
+    /// The position of a complete copy that waits for the log, and the time since which it waits. The simulator cannot keep the copy's file
+    /// between two events, so it writes the file again.
     position: Option<(CopyPosition, Instant)>,
 }
 
-/// One attempt.
+/// The connection of one attempt.
 struct Connection {
     source: usize,
     watch: Arc<Watch>,
-    /// The run that has accepted it.
+    /// The run of the source that has accepted the connection.
     server: Option<End>,
-    /// What the source sends, and for how long that still flows.
+    /// The bytes that the source sends, and the remaining time of their transmission.
     sending: Option<(Vec<u8>, Duration)>,
-    /// What goes wrong, and from when.
+    /// The fault of this connection, and the time at which it begins.
     fault: Option<(Fault, Instant)>,
 }
 
@@ -95,7 +95,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Lets the sources send, up to the end of one answer. Otherwise the node may begin another attempt.
+    /// Lets the sources send until one has finished its answer. If none has, the node may begin another attempt.
     fn look_at_attempts(&mut self, end: End, copy: &mut StateCopy) {
         copy.connections.retain(|connection| !connection.watch.has_ended());
         copy.received = copy
@@ -117,12 +117,12 @@ impl World<'_> {
         copy.connections.push(Connection { source, watch, server: None, sending: None, fault });
     }
 
-    /// Returns all that the source has sent, when the connection closes.
+    /// Advances one connection. When it closes, returns all that the source has sent.
     fn let_source_send(&mut self, end: End, connection: &mut Connection) -> Option<Vec<u8>> {
         let Connection { source, watch, server, sending, fault } = connection;
         let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
-        // The application of a sound member does not hang. A repair has one source only, and the healing waits for it.
+        // A hang ends with the safety phase, unless the source stays broken. A repair has only one source, and the healing waits for it.
         let is_sound = self.is_healed() || self.is_healing_overdue();
         let stays = fault == Some(Fault::Hang) && (!is_sound || self.outside.contains(&source));
         let hangs = stays || self.nodes[source].conditions.hung_execution > self.now;
@@ -163,7 +163,7 @@ impl World<'_> {
         sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
     }
 
-    /// What `source` answers to the request of `end`. Without one, a member of another set has taken its address.
+    /// The answer of `source` to the request of `end`. With `None`, a member of another set answers at the source's address.
     fn state_of(&mut self, source: Option<usize>, end: End, watch: &Watch) -> Option<Vec<u8>> {
         let process = self.process(end)?;
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
@@ -179,10 +179,10 @@ impl World<'_> {
             return refusal.encode().ok().map(Vec::from);
         }
         assert!(source.is_some() || !has_identity, "a member of another set offers its state [V7-45]");
-        // The receiver has to notice a state that breaks off.
+        // An error is ignored here, because the receiver has to notice a truncated state.
         let _ = server.serve_state(recipient, &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {
-            // A cut near the end leaves the state whole, and takes its ballot.
+            // A cut near the end leaves the state whole, and removes only the ballot that follows it.
             let most = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);
             bytes.truncate(bytes.len() - self.rng.index(most + 1));
         }

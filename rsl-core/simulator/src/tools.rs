@@ -1,4 +1,4 @@
-//! An operator makes the directories of a new set with the tools that ship, on a machine whose power fails within and after them.
+//! An operator makes the directories of a new set with the shipped tools, on a machine whose power fails during and after their runs.
 
 use std::fmt::Display;
 use std::io::Read as _;
@@ -25,9 +25,9 @@ const EARLIER_BACKUP: &[u8] = b"an earlier backup";
 /// How a new set is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tool {
-    /// `rsl recover`, from all directories that are left.
+    /// `rsl recover`, from all surviving directories.
     Recover,
-    /// `rsl convert --members`, from the first of them.
+    /// `rsl convert --members`, from the first surviving directory.
     Convert,
     /// `rsl backup` of a running member, then `rsl restore`, most often with the logs of any node up to a cut.
     Restore,
@@ -74,8 +74,8 @@ impl Workstation {
         Workstation { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
     }
 
-    /// Runs a tool. If it succeeds, it may run again from the beginning with a power failure at any of its writes, and must then
-    /// succeed when it is repeated. Its result must survive another power failure.
+    /// Runs a tool. After a success, the disk may be reset and the tool run again, with a power failure at a random write. Repeating the
+    /// tool must then succeed. Its result must survive another power failure.
     fn run<T>(&mut self, tool: impl Fn(&mut Workstation) -> Result<T, NoSet>) -> Result<T, NoSet> {
         let (before, changes) = (self.files.keep(), self.files.changes());
         let mut result = tool(self)?;
@@ -142,7 +142,7 @@ impl Workstation {
             if made.len() == nodes.len() {
                 return Ok(());
             }
-            // The members must come from one run, which gives them the identity of their set.
+            // All directories must come from one run of the tool, because each run draws a new identity for the set.
             for path in made {
                 disk.rename(&path, &path.with_extension("discarded")).map_err(refused)?;
             }
@@ -161,7 +161,7 @@ impl Workstation {
         })
     }
 
-    /// Replaces an earlier backup with a state on disk, as a member has sent it after this answer.
+    /// Replaces an earlier backup with a state on disk. The tuple is the member's answer, and `sent` is the state that followed it.
     pub(super) fn back_up_state(
         &mut self,
         (decree, number, members): (Decree, u32, MemberSet),
@@ -172,7 +172,7 @@ impl Workstation {
         })
     }
 
-    /// Makes a backup with a made header, as that of a state on disk has, without any fault.
+    /// Makes a backup from a state and a constructed header, as for a state on disk. No fault is injected.
     pub(super) fn put_state(
         &mut self,
         (decree, number, members): (Decree, u32, MemberSet),
@@ -204,7 +204,7 @@ impl Workstation {
         self.files.put(path, EARLIER_BACKUP);
         self.files.settle();
         let broken = &sent[..self.rng.index(sent.len())];
-        // A state is whole without the ballot that follows it.
+        // A cut may remove only the ballot after the state. The backup then succeeds, and must be complete.
         if attempt(self, broken).is_ok() && self.files.get(path) != whole {
             return Err(violated("a part of a state is taken for a backup"));
         }
@@ -228,7 +228,7 @@ impl Workstation {
         let members = tools::restored_members(&header, nodes.to_vec());
         nodes.iter().map(directory_of).try_for_each(|own| {
             self.run(|station| {
-                // A directory that has its checkpoint counts as complete. Its start will tell.
+                // A directory that has its checkpoint counts as complete. If it is not, its start will fail.
                 if station.files.get(&own.join(FileName::Checkpoint(header.executed).to_string())).is_some() {
                     return Ok(());
                 }
@@ -237,7 +237,7 @@ impl Workstation {
         })
     }
 
-    /// Restores the backup and the logs in `dir`, in a run of its own for each member.
+    /// Restores the backup and the logs in `dir`, with a separate run of the tool for each member.
     pub(super) fn restore_until(
         &mut self,
         dir: &Path,

@@ -20,13 +20,13 @@ use rsl_core_protocol::types::{Decree, Instant, Position};
 use rsl_core_protocol::wire::Message;
 use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
 
-/// The transfer that the application has asked for; the core never numbers its own that high.
+/// The id of a transfer that the application has asked for. The engine's own ids never get that high.
 const FOR_APPLICATION: FetchId = FetchId(u64::MAX);
 /// Longest record of a stream.
 pub(super) const RECORD_LIMIT: u64 = 100 << 20;
-/// The pause between two looks at a source that is silent.
+/// How often a transfer checks whether a silent source answers again.
 const LOOK: Duration = Duration::from_millis(50);
-/// So many of a thousand transfers go silent for good at some point, while there are faults.
+/// Per 1000 transfers before the healing, how many stall permanently at some point.
 pub(super) const GOES_SILENT: u64 = 60;
 
 /// A transfer a replica has asked for.
@@ -37,7 +37,7 @@ pub(super) struct Transfer {
     pub(super) source: usize,
     /// The receiver knew the identity of its set when it asked.
     had_identity: bool,
-    /// The run that serves it.
+    /// The run of the source that serves the transfer.
     pub(super) server: Option<End>,
     /// Received and not yet taken.
     pub(super) received: Vec<u8>,
@@ -45,9 +45,9 @@ pub(super) struct Transfer {
     pub(super) records: u64,
     /// Pieces received.
     pieces: usize,
-    /// This piece never comes.
+    /// The index of a piece that never arrives.
     lost_piece: Option<usize>,
-    /// What its receiver's clock showed when the present silence began.
+    /// The receiver's clock when the source fell silent.
     silent_since: Option<Instant>,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Piece {
 pub(super) struct Lesson {
     fetch: FetchId,
     chosen: Decree,
-    /// The newest vote of the learner before them.
+    /// The learner's newest vote before these records arrived.
     accepted: Position,
 }
 
@@ -75,7 +75,7 @@ impl Transfer {
         let outcome = loop {
             match stream.next_record() {
                 Ok(Some(record)) => records.push(record),
-                // A part of a record, whose rest is under way.
+                // The last record is incomplete, and its rest is in flight.
                 Ok(None) | Err(StreamError::Io(_)) => break Ok(()),
                 Err(error) => break Err(error),
             }
@@ -90,7 +90,7 @@ impl Transfer {
     }
 }
 
-/// What the learn server of a replica answers; nothing when it has nothing [XFER-3] [XFER-5].
+/// The answer of a replica's learn server. It is empty if the replica has nothing to give [XFER-3] [XFER-5].
 pub(super) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec<u8> {
     match request {
         _ if !state.serves(request.header()) => Vec::new(),
@@ -170,7 +170,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What the inputs of a turn teach, if they are nothing but the records of a transfer.
+    /// What a learner must learn from the inputs of a turn, if they consist only of fetched records.
     pub(super) fn lesson(&self, end: End, events: &[NodeEvent]) -> Option<Lesson> {
         let ([NodeEvent::Engine(EngineEvent::Fetched { fetch, records })]
         | [
@@ -192,10 +192,10 @@ impl World<'_> {
         // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
         let served = source.process.as_ref()?.core().status().log_range;
         let checkpoint = served.checkpointed_decree;
-        // With a state on disk it also tries a log that begins among its undecided votes, which fits only if those were chosen.
+        // With a state on disk, a learner also tries a log that begins among its undecided votes. That log fits only if those were chosen.
         let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
         let is_intact = self.plan.liar.is_none() && !source.disk.is_wounded();
-        // By the old rules a transfer may also end well at the newest vote, if the cache has that too.
+        // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache has that vote too.
         let chosen = chosen.max().filter(|_| {
             is_intact
                 && !is_attempt
@@ -205,7 +205,7 @@ impl World<'_> {
         Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
     }
 
-    /// Whatever an intact log holds after its checkpoint can be learned: its member may be the only one that is left to ask [V7-18].
+    /// Checks that a learner accepts what an intact log holds after its checkpoint, because no other source may be left [V7-18].
     pub(super) fn check_learned(&mut self, end: End, lesson: &Lesson, actions: &[Action]) -> Check {
         let gives_up = actions
             .iter()
@@ -219,7 +219,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Copies the checkpoint of `source` for the application of `node`, unless that has a newer one [XFER-26].
+    /// Copies the checkpoint of `source` for the application of `node`, unless `node` has one that is as new [XFER-26].
     pub(super) fn copy_state(&mut self, node: usize, source: usize) -> Check {
         let Some(end) = self.end(node).filter(|_| source != node) else { return Ok(()) };
         let Some(server) = self.end(source) else { return Ok(()) };
@@ -297,7 +297,7 @@ impl World<'_> {
         !passes || self.nodes[source].process.as_ref().is_some_and(|process| process.frozen_until > self.now)
     }
 
-    /// Each silent source may cost a majority one receive timeout.
+    /// Records a silent source after the healing, because it may cost the majority one receive timeout.
     pub(super) fn note_silence(&mut self, source: usize, timeout: Duration) {
         if self.is_healed() {
             let longest = self.silent_sources.entry(source).or_default();
@@ -305,7 +305,7 @@ impl World<'_> {
         }
     }
 
-    /// While the source is silent, this puts the event `again` off, and ends the transfer after the receive timeout [XFER-53].
+    /// While the source is silent, retries the event `again`, and returns true. The receive timeout ends the transfer [XFER-53].
     fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
         let now = self.now;
         let Some(process) = self.process(end) else { return true };
@@ -331,7 +331,7 @@ impl World<'_> {
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
         let again = Event::Piece(end, fetch, piece.clone());
         if piece.index > transfer.pieces {
-            // An earlier piece was put off. A stream keeps its order.
+            // An earlier piece was postponed, and a stream keeps its order.
             self.after(LOOK, again);
             return Ok(());
         }
@@ -384,7 +384,7 @@ impl World<'_> {
         }
     }
 
-    /// All bytes of a checkpoint that will come are here.
+    /// Stores a copied checkpoint after its last piece has arrived. The bytes may be incomplete.
     fn copy(&mut self, end: End, fetch: FetchId) -> Check {
         let faulty = self.disk_is_faulty(end.node);
         self.nodes[end.node].disk.set_now(self.now.since(Instant(0)));
@@ -407,7 +407,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Tells the core, or for the application that there is another checkpoint [XFER-27].
+    /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it succeeded [XFER-27].
     fn copied(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
         if fetch != FOR_APPLICATION {
             self.give(end, EngineEvent::FetchEnded { fetch, outcome });

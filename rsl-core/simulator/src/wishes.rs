@@ -1,4 +1,4 @@
-//! The operator states which members it wants, at any member. The nodes take all steps [V7-56].
+//! The operator gives any member the list of wanted members (a *wish*). The nodes take all steps towards that list [V7-56].
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use rsl_core_protocol::wire::Announcement;
 use rsl_core_protocol::wire::admin::Edit;
 
 impl World<'_> {
-    /// States these members at a running one, as a list or as the single edit that it is.
+    /// Gives the wanted members to a running member, as a whole list or as the one addition or removal that leads to it.
     pub(super) fn wish_for(&mut self, present: &MemberSet, wanted: MemberSet) {
         let running: Vec<_> = present.nodes.iter().filter_map(|node| self.end(node_of(node.id)?)).collect();
         let added: Vec<&Node> = wanted.nodes.iter().filter(|node| !present.contains(node.id)).collect();
@@ -34,7 +34,7 @@ impl World<'_> {
         };
         let (end, now) = (self.rng.pick(&running), self.now);
         self.trace.note(now, &[44, end.node as u64], || format!("node {} gets the wish {edit:?}", end.node));
-        // A caller gives up after so many looks, or never.
+        // The caller gives up after this many progress reports, or never.
         let mut looks = if self.rng.chance(300) { self.rng.below(200) } else { u64::MAX };
         let watch = Box::new(move |_: &WishState| {
             looks = looks.saturating_sub(1);
@@ -51,7 +51,7 @@ impl World<'_> {
         }
     }
 
-    /// The primary dies between two steps.
+    /// Kills the primary, perhaps between two steps of a wish.
     pub(super) fn interrupt_wish(&mut self) {
         if let Some(primary) = self.open().last().filter(|_| !self.is_healed()) {
             let pause = self.rng.any_scale(Duration::from_secs(3));
@@ -59,7 +59,7 @@ impl World<'_> {
         }
     }
 
-    /// Whether the set still owes a wish of which all members could work.
+    /// Whether a wish is still open although all wanted members could work.
     pub(super) fn owes_wish(&self, primary: usize) -> bool {
         let Some(process) = &self.nodes[primary].process else { return false };
         let can_work = |node: &Node| {
@@ -70,7 +70,7 @@ impl World<'_> {
         all_work && (state.wanted.is_some() || self.has_waiting_caller())
     }
 
-    /// A caller at a replica that has been removed may never hear of that.
+    /// Whether a caller still waits for its wish at a member. Removed replicas do not count, because they may never learn of their removal.
     fn has_waiting_caller(&self) -> bool {
         let members = self.checker.history.members();
         let waits = |(place, node): (usize, &super::world::Node)| {

@@ -1,7 +1,7 @@
-//! Who could know that a directory has lost something. The simulator keeps this account from the messages that it delivers.
+//! Who could know that a directory has lost data. The simulator tracks this from the messages that it delivers.
 //!
-//! A loss is injected whether or not anybody could know. If a row of "What nobody can detect" in `docs/GUARANTEES.md` applies, a
-//! broken rule ends the run and is counted, until the member has caught up in doubt.
+//! A loss is injected whether or not anybody could know. While a row of "What nobody can detect" in `docs/GUARANTEES.md` applies, a broken
+//! rule only ends the run and is counted. This excuse ends when the member has been in doubt and has caught up.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use rsl_core_protocol::wire::{Kind, Message, Named};
 /// What the others have been told of the directory of one node.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
-    /// For each node: the run that got the last summary, when, and the generation and decree in it.
+    /// For each other node: its run that received the last summary, when that was, and the generation and decree in the summary.
     told: BTreeMap<usize, (End, Instant, (u64, Decree))>,
     /// The directory is an old one that has not been in doubt yet: its configuration, its generation and its last decree.
     old: Option<(u32, (u64, Decree))>,
@@ -31,7 +31,7 @@ impl World<'_> {
             let witnesses = &mut self.nodes[from.node].witnesses;
             let known =
                 witnesses.told.get(&to.node).map(|(.., has)| *has).filter(|_| witnesses.old.is_some());
-            // What an old directory reports does not show that it is old.
+            // The summaries of an old directory cannot reveal that it is old, so they only update the time.
             let has =
                 known.or(witnesses.old.map(|(_, has)| has)).unwrap_or((summary.generation, summary.held));
             let run = witnesses.told.get(&to.node).filter(|_| known.is_some()).map_or(to, |(run, ..)| *run);
@@ -44,18 +44,18 @@ impl World<'_> {
         self.nodes[node].witnesses.told.get(&to).is_some_and(|(_, at, _)| *at >= since)
     }
 
-    /// The node has an old directory of this configuration again, with this generation and last decree.
+    /// Records that the node runs on an old directory, with this configuration, generation and last decree.
     pub(super) fn note_old_directory(&mut self, node: usize, configuration: u32, has: (u64, Decree)) {
         self.nodes[node].witnesses.old = Some((configuration, has));
         self.review_witnesses();
     }
 
-    /// The node has lost its history, and nothing else shows that there was one.
+    /// Records that the node has lost its history, and that no other member shows that there was one.
     pub(super) fn note_unwitnessed_loss(&mut self, node: usize) {
         self.nodes[node].witnesses.is_undetectable = true;
     }
 
-    /// After a start or a loss: an old directory is sure to be noticed only while all who could count it know better.
+    /// After a start or a loss, marks each old directory as undetectable unless all other members remember a newer one.
     pub(super) fn review_witnesses(&mut self) {
         let configurations = || self.checker.history.configurations();
         let is_unnoticed = |node: usize| {
@@ -85,7 +85,7 @@ impl World<'_> {
         }
     }
 
-    /// After a turn: a directory that is in doubt gets its vote back only by evidence.
+    /// After a turn, ends the excuse for an old directory. Once it is in doubt, it votes again only after a proper admission.
     pub(super) fn watch_witnesses(&mut self, node: usize) {
         let known = &mut self.nodes[node];
         if known.process.as_ref().is_some_and(|run| run.must_relearn()) {

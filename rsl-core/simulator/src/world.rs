@@ -31,7 +31,7 @@ use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion, 
 
 pub(super) type Check = Result<(), Violation>;
 
-/// Turns without progress of time beyond which a replica spins.
+/// A replica that runs more turns than this without any time passing is in a busy loop.
 pub(super) const MAX_SPINS: u32 = 1000;
 
 /// Something that happens at a time.
@@ -41,14 +41,14 @@ pub(super) enum Event {
     Turn(End),
     Flushed(End),
     Deliver(Delivery),
-    /// A long packet between a replica and a node advances.
+    /// Some bytes of a long packet have moved between a replica and this node.
     Traffic(End, usize, Delivery),
-    /// The execution context is done with its step.
+    /// The execution thread has finished its step.
     Worked(End),
     /// The save from a snapshot is done.
     SavedAside(End),
     FileTask(End, FileTask),
-    /// The thread of the alarm wakes, as it has planned for this time.
+    /// The alarm thread wakes. The instant is the time for which it had planned that.
     Alarm(End, Instant),
     /// The write with this token is forwarded again, with this timeout.
     Retry(End, u64, Duration),
@@ -59,32 +59,32 @@ pub(super) enum Event {
     Serve(End, FetchId),
     Piece(End, FetchId, Piece),
     TransferFails(End, FetchId),
-    /// The fault of the plan with this index, at its own node or at this one.
+    /// Injects the fault of the plan with this index. A node given here replaces the fault's own target.
     Fault(usize, Option<usize>),
-    /// A condition of a node may have ended.
+    /// One of a node's [`Conditions`] may have ended.
     Lifted(usize),
     Client,
-    /// A drained replica is ended.
+    /// The operator ends a replica that has taken its last request.
     Drained(End),
     /// The operator gives the first member set to a replica.
     Bootstrap,
-    /// The change of members with this index goes to its primary.
+    /// The change of members with this index takes its next step.
     Change(usize),
     InterruptWish,
-    /// A slip of the operator at this node ends.
+    /// The operator puts an old directory back at this node, or undoes a restore there.
     PutBack(usize),
     /// A replica connects to a node that has started, or whose connection has ended.
     Greet(End, usize),
-    /// The operator looks after the incident of the plan.
+    /// The operator takes the next step in the incident of the plan.
     Incident,
     Heal,
-    /// The liveness phase looks whether its goal is reached.
+    /// The liveness phase checks whether its goal is reached.
     Look,
-    /// The operator looks after the old replicas.
+    /// The operator restarts legacy replicas that are stuck.
     Care,
 }
 
-/// What is wrong with a node for a while.
+/// The temporary faults of a node. Each lasts until its instant.
 #[derive(Debug, Default)]
 pub(super) struct Conditions {
     pub(super) slow_disk: Instant,
@@ -95,7 +95,7 @@ pub(super) struct Conditions {
     pub(super) refuses_saves: Instant,
     pub(super) unelectable: Instant,
     pub(super) gate_closed: Instant,
-    /// A sync will fail; how long the replica stays down then.
+    /// The next sync fails, and the replica then stays down for this long.
     pub(super) broken: Option<Duration>,
 }
 
@@ -104,11 +104,11 @@ pub(super) struct Node {
     pub(super) disk: SimDisk,
     /// The database of an application with a state on disk.
     pub(super) store: Store,
-    /// The program of its service.
+    /// The build of the service that the node runs.
     pub(super) build: Build,
     /// The store was deleted, and the member has not had a state since.
     pub(super) has_lost_store: bool,
-    /// Why its last run has ended, if it restarts in place.
+    /// Why the replica last stopped, if it restarts in place.
     pub(super) last_stop: Option<StopReason>,
     pub(super) version: ProtocolVersion,
     pub(super) process: Option<Process>,
@@ -116,48 +116,49 @@ pub(super) struct Node {
     pub(super) conditions: Conditions,
     pub(super) standing: Standing,
     pub(super) written: Written,
-    /// The newest log when a write last ended.
+    /// The name of the newest log file when the last write ended.
     pub(super) durable_log: Option<rsl_core_protocol::types::Decree>,
-    /// Its directory has been damaged or has lost files, now or earlier.
+    /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
-    /// Its application has refused checkpoints at its last start.
+    /// The application refused checkpoints at the last start.
     pub(super) has_refused: bool,
-    /// Only `progress.dat` shows what it has lost, until a start has read that.
+    /// Only `progress.dat` shows that the directory has lost data, and no start has read that file yet.
     pub(super) needs_progress: bool,
-    /// It does not start with what is left of its files, and emptying the directory would destroy the last trace of a history.
+    /// The replica cannot start with its remaining files, and must not be wiped: they may be the last trace of a history.
     pub(super) is_stranded: bool,
-    /// It is the sole founder, and has lost its disk.
+    /// The node is the only founder and has lost its disk, so a start with the founders' list would begin a new set.
     pub(super) would_found_alone: bool,
-    /// Its incarnation at the last swap of its program. The next swap waits for a later one.
+    /// The incarnation at the node's last swap. The node must run again before the next swap.
     pub(super) swapped_in: u64,
     pub(super) slips: Slips,
     pub(super) witnesses: Witnesses,
 }
 
-/// How far the liveness phase is.
+/// The phase of the run. All phases after `Safety` check liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Safety,
     /// A sound majority has to serve in time, without an operator, while all others may be broken.
     Outage(Outage),
-    /// The majority may need an operator. The others are absent. Waits until a request in a later decree is acknowledged: they may have voted up to this one.
+    /// A bare majority runs, perhaps with an operator's help. It must acknowledge a request after `decree`, because the
+    /// absent members may have voted up to there.
     BareMajority {
         until: Instant,
         decree: Decree,
     },
-    /// Waits until requests are acknowledged again: so many in all.
+    /// Waits until the total of acknowledged requests reaches `acknowledged`.
     Progress {
         until: Instant,
         acknowledged: u64,
     },
-    /// Waits until all have executed this decree.
+    /// Waits until all members have executed this decree.
     Convergence {
         until: Instant,
         decree: Decree,
     },
-    /// Each member has to show that it does everything.
+    /// Each member in turn has to show that it fully works.
     Examination(Examination),
-    /// The set may stop. It runs on for a while, and must stay right.
+    /// The faults exceed the fault model, so the set need not serve. The run continues for a while, and the safety rules still hold.
     Beyond {
         until: Instant,
     },
@@ -182,22 +183,22 @@ pub(super) struct World<'a> {
     pub(super) absent: Vec<usize>,
     /// The members that stay broken in the outage.
     pub(super) outside: Vec<usize>,
-    /// The sources that a transfer has waited for since the healing, each with the longest timeout of its receivers.
+    /// The sources that were silent in a transfer since the healing, each with the longest timeout of those who waited for it.
     pub(super) silent_sources: BTreeMap<usize, Duration>,
-    /// What the first replica settled on.
+    /// The identity of the set: the first one on which a replica has settled.
     pub(super) set_identity: Option<SetId>,
-    /// A majority has lost that, or had not stored it yet when one of them lost its file.
+    /// A majority has lost that identity, or had not stored it yet when a member lost its identity file.
     pub(super) identity_is_lost: bool,
     /// A member of another set. It answers transfers at the address of a node that is down.
     pub(super) other_set: Option<super::member::Member>,
     pub(super) changes: Vec<Change>,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
-    /// Who says what.
+    /// The node that reports a wrong value, and which value that is.
     pub(super) misreport: Option<(usize, Misreport)>,
-    /// Primaries that stepped down by themselves, without a majority or a disk.
+    /// How often a primary has stepped down because it lost its majority or its log hung.
     pub(super) deposed: u64,
-    /// Members that became primary before the healing. Afterwards each one is asked to take over.
+    /// How often a member became primary before the healing. Later promotions do not count, because the examination asks for them.
     pub(super) elected: u64,
     pub(super) course: Course,
 }
@@ -344,7 +345,7 @@ impl<'a> World<'a> {
         if node.incarnation == end.incarnation { node.process.as_mut() } else { None }
     }
 
-    /// When the last of the work and the packets that are under way at these nodes will be done.
+    /// The time at which the nodes selected by `counts` have finished their pending work, and all packets in flight have arrived.
     pub(super) fn calm_at(&self, counts: impl Fn(usize) -> bool) -> Instant {
         let is_pending = |event: &Event| match event {
             Event::Flushed(end) | Event::Worked(end) | Event::SavedAside(end) | Event::Piece(end, ..) => {
@@ -359,7 +360,7 @@ impl<'a> World<'a> {
         running.map(|process| process.frozen_until).chain(last).fold(self.now, Instant::max)
     }
 
-    /// Lets a node do now what was put off beyond `horizon`.
+    /// Ends a freeze or a hang: the node's events that were postponed beyond `horizon` happen at once.
     pub(super) fn thaw(&mut self, node: usize, horizon: Instant) {
         let (Some(end), now) = (self.end(node), self.now) else { return };
         for (key, event) in self.events.split_off(&(horizon, 0)) {
@@ -384,7 +385,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Until when a frozen process, or a disk or an application that hangs, puts this event off.
+    /// The time until which a frozen process, a hung disk or a hung application postpones this event.
     fn held_until(&mut self, event: &Event) -> Option<Instant> {
         let (end, hangs) = match *event {
             Event::Worked(end) => (end, self.nodes[end.node].conditions.hung_execution),
@@ -479,7 +480,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Gives an event to a running replica and sees to it that a turn follows.
+    /// Gives an event to a running replica, and schedules a turn.
     pub(super) fn give(&mut self, end: End, event: EngineEvent) {
         if let Some(process) = self.process(end) {
             process.mailbox.push(NodeEvent::Engine(event));
@@ -487,7 +488,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Wakes the loop, which takes a moment.
+    /// Schedules a turn after a short random wake-up latency.
     pub(super) fn wake_soon(&mut self, end: End) {
         let pause = if self.rng.chance(20) && !self.is_healed() {
             self.rng.between(Duration::ZERO, Duration::from_millis(10))

@@ -1,4 +1,4 @@
-//! The log writes of a process: each takes all waiting batches, and needs its time.
+//! The log writes of a process. Each write takes all waiting batches, and lasts some simulated time.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_storage::LogWriteError;
 
-/// Another thread takes over when the loop is in a write for longer.
+/// The longest time that a write blocks the loop. After that, another thread takes over the turns.
 const LONGEST_WRITE: Duration = Duration::from_millis(20);
 
 /// A write under way.
 pub(super) struct Write {
     batches: Appended,
     begun: Instant,
-    /// What the engine wants noted after it, and the simulator's own account of the last turn in it.
+    /// What the engine wants in `progress.dat` after the write, and the simulator's own record of the last turn in the write.
     progress: Option<Progress>,
     turn: Option<(Instant, Decree)>,
 }
@@ -36,7 +36,7 @@ impl World<'_> {
         if let Some(takes) = self.begin_write(end)?.filter(|_| !is_aside)
             && let Some(process) = self.process(end)
         {
-            // The old library waits for its disk, however long; ours lets another thread continue with the turns.
+            // The legacy library waits for its disk however long that takes. This library lets another thread continue the turns.
             process.blocked_until =
                 now + if process.core().is_model() { takes } else { takes.min(LONGEST_WRITE) };
             if let Some(planned) = process.wake_at.take() {
@@ -59,7 +59,7 @@ impl World<'_> {
         for (_, new_log) in
             batches.iter_mut().flat_map(|batch| &mut batch.records).filter(|(_, name)| name.is_some())
         {
-            // The old library starts an empty file once more when a checkpoint is due by time [HARD-373].
+            // The legacy library begins the same empty log file again when a checkpoint is due by time [HARD-373].
             let before = std::mem::replace(&mut newest, *new_log)
                 .or_else(|| Some(process.files.index().files().pop()?.name));
             new_log.take_if(|name| process.core().is_model() && Some(*name) == before);
@@ -120,7 +120,7 @@ impl World<'_> {
         let written = batches.finish(&process.files, self.now.since(begun));
         known.durable_log = process.files.index().files().last().map(|log| log.name);
         match turn {
-            // A full disk keeps the file from being created. Any later note may be the first that succeeds.
+            // A faulty disk has kept `progress.dat` from being written, so the file need not show anything until a later write succeeds.
             _ if is_faulty && progress.is_some() && process.files.directory().progress().ok() != progress => {
                 known.written = Account::default();
             }
@@ -131,14 +131,14 @@ impl World<'_> {
         Ok(Some(Ok(written)))
     }
 
-    /// The disk has failed, and the process ends at once.
+    /// Ends the process at once, because its disk has failed.
     pub(super) fn die_of_disk(&mut self, end: End, why: &dyn std::fmt::Debug) -> Check {
         let down = self.expect_disk_failure(end.node, why)?;
         self.crash(end.node, Crash::Kill, down);
         Ok(())
     }
 
-    /// Checks that a disk was told to fail. Returns how long its replica stays down.
+    /// Checks that an injected fault explains a disk failure. Returns how long the replica stays down.
     pub(super) fn expect_disk_failure(
         &mut self,
         node: usize,
@@ -148,7 +148,7 @@ impl World<'_> {
         if !self.disk_is_faulty(node) && !known.disk.has_damaged_file() && !known.slips.has_deleted_files() {
             return Err(Violation::new("STOR-19", format!("node {node} cannot use its log: {why:?}")));
         }
-        // The next process finds what the failed sync has lost in the cache, until a power failure.
+        // The data of the failed sync stays in the page cache, where the next process finds it until the power fails.
         Ok(self.nodes[node].conditions.broken.unwrap_or_else(|| self.rng.millis(100, 3_000)))
     }
 }

@@ -1,14 +1,14 @@
-//! How far a directory has to know that its log reaches [HARD-398].
+//! The least that a directory's `progress.dat` must show about the end of its log [HARD-398].
 
 use std::time::Duration;
 
 use rsl_core_protocol::types::{Decree, Instant};
 
-/// `progress.dat` shows a chosen decree once the log has been written this much later, on any clock.
+/// `progress.dat` must show a chosen decree after a log write that comes this much later, even with a slow clock.
 const PROGRESS_LAG: Duration = Duration::from_millis(300);
 
-/// What `progress.dat` has to show, by the simulator's own account: for each turn of a voter whose records are durable, its time
-/// and the last decree that it knew to be chosen.
+/// The simulator's own record of what `progress.dat` must show. It has one entry for each turn of a voter whose records are durable: the
+/// time of the turn, and the last decree that the voter knew to be chosen.
 #[derive(Debug, Default)]
 pub(super) struct Written(Vec<(Instant, Decree)>);
 
@@ -17,12 +17,12 @@ impl Written {
         self.0.push(turn);
     }
 
-    /// Whether the file names the newest log.
+    /// Whether `progress.dat` must name the newest log.
     pub(super) const fn shows_log(&self) -> bool {
         !self.0.is_empty()
     }
 
-    /// A decree that the file shows.
+    /// The decree that `progress.dat` must show at least.
     pub(super) fn shows_decree(&self) -> Decree {
         let Some((last, _)) = self.0.last() else { return Decree::ZERO };
         self.0

@@ -1,4 +1,4 @@
-//! Simulated clusters: a few seeds in every test run, and that a seed always goes the same way.
+//! Runs a few seeds of the simulator in every test run, and checks that a seed always gives the same run.
 
 use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Counts, Profile, simulate};
@@ -24,14 +24,15 @@ fn no_rule_is_broken() {
         reached.acknowledged += outcome.counts.acknowledged;
         reached.settled += outcome.counts.settled;
     }
-    // The runs come to where it is interesting.
+    // The runs must reach the interesting cases.
     assert!(reached.crashes > 100 && reached.acknowledged > 1000, "{reached:?}");
     assert!(reached.learned > 10 && reached.copied > 10 && reached.reloads > 5, "{reached:?}");
     assert!(reached.relinquished > 0 && reached.reads > 1000, "{reached:?}");
     assert!(reached.settled > 30, "{reached:?}");
 }
 
-/// [PROTO-11] [PROTO-12] [PROTO-116] [SCN-28] [SCN-51]: splits of three between engine and legacy model, with crashes, partitions and failing disks; then they have to come together.
+/// [PROTO-11] [PROTO-12] [PROTO-116] [SCN-28] [SCN-51]: sets of three in every mix of engine and legacy model, with crashes, partitions and
+/// failing disks. Afterwards the members have to converge.
 #[test]
 fn old_and_new_replicas_agree() {
     let mut reached = Counts::default();
@@ -51,7 +52,7 @@ fn old_and_new_replicas_agree() {
     assert!(reached.legacy_restarts < 5, "an operator is hardly needed: {reached:?}");
 }
 
-/// [PROTO-103] A bare majority is enough to come back from any faults.
+/// A bare majority is enough to recover from any faults [PROTO-103].
 #[test]
 fn a_majority_makes_progress_alone() {
     let mut absent = 0;
@@ -63,8 +64,8 @@ fn a_majority_makes_progress_alone() {
     assert!(absent > 4, "{absent} members stayed down");
 }
 
-/// [HARD-395] [HARD-398] [V7-12] [V7-18] [V7-50] Any faults together, also beyond the fault model, the mistakes of a service, and
-/// new sets from what is left.
+/// Any combination of faults, even beyond the fault model, with the mistakes of a service and with new sets that are made from the
+/// surviving directories [HARD-395] [HARD-398] [V7-12] [V7-18] [V7-50].
 #[test]
 fn any_faults_leave_one_history() {
     use RareBranch::{Refuted, SkipAgreed, StateTaken, StoppedForDifference, VersionRaised};
@@ -87,7 +88,7 @@ fn any_faults_leave_one_history() {
     assert!(reached.cuts > 0 && repairs.is_empty(), "{reached:?}, and never {repairs:?}");
 }
 
-/// The same seed gives the same run, event for event and line for line; another seed another one.
+/// The same seed gives the same run, event for event and line for line. Another seed gives another run.
 #[test]
 fn a_seed_decides_everything() {
     let run = |seed| {
@@ -104,9 +105,9 @@ fn a_seed_decides_everything() {
     assert_ne!(run(8).0.trace, first.trace);
 }
 
-/// Each of these seeds meets a rare course of events: a skip while the application is asked about each message, a handover that
-/// meets an idle vote, an old directory that ends up as the sole voter, a wiped member behind long votes, a key that is repeated across
-/// a reset of the time, a damaged member that starts with a bad build, and a wiped member beside another set.
+/// These seeds meet rare courses of events: a skip while the application is asked about each message, a handover that meets an idle vote,
+/// an old directory that ends up as the sole voter, a wiped member that lags because of long votes, a key that is repeated across a reset
+/// of the time, a damaged member that starts with a bad build, and a wiped member beside another set.
 #[test]
 fn rare_courses_end_well() {
     let swarm =

@@ -1,5 +1,5 @@
-//! The simulator's own account: what each directory has lost, who could know that, and so whether a row of "What nobody can detect"
-//! in `docs/GUARANTEES.md` applies.
+//! The simulator's own records: what each directory has lost, who could know that, and so whether a row of "What nobody
+//! can detect" in `docs/GUARANTEES.md` applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,35 +13,35 @@ use crate::plan::member_set;
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, SetId};
 
-/// After so much contact a member knows how far the log of another one reaches, and after so much more it has that on disk.
+/// After this much contact a member knows how far another member's log reaches. The next constant is the time to store that.
 const UNTIL_TOLD: Duration = Duration::from_secs(3);
 const UNTIL_STORED: Duration = Duration::from_secs(65);
-/// After so much contact an empty member has heard of the history of another one.
+/// After this much contact an empty member knows that another member has a history.
 const UNTIL_MET: Duration = Duration::from_secs(1);
 
-/// The hosts that have seen a log pass a snapshot of it.
+/// The hosts that know that a member's log has advanced beyond a snapshot of its directory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Witnesses {
     /// Since when the log has been two committed entries beyond the snapshot.
     passed_at: Option<Instant>,
-    /// Since when each knows, and until when it was running.
+    /// For each such host: since when it has known, and until when it was running.
     known: BTreeMap<usize, (Instant, Instant)>,
 }
 
 /// What a directory lacks.
 #[derive(Clone, Debug)]
 pub(super) enum Loss {
-    /// It is new or wiped. It may have been in contact with a member that has a history.
+    /// The directory is new or wiped. The flag says that it has been in contact with a member that has a history.
     Empty {
         has_met_history: bool,
     },
-    /// It is a snapshot from a time with these members, perhaps copied file by file.
+    /// The directory is a snapshot from a time with these members. A torn one was copied file by file.
     Old {
         members: Arc<MemberSet>,
         witnesses: Witnesses,
         is_torn: bool,
     },
-    /// It is the copy that a twin runs on.
+    /// The directory is the copy on which a twin runs: a second process with a member's id.
     Copy,
     Identity,
 }
@@ -53,41 +53,41 @@ impl Loss {
 /// A history in which requests were acknowledged.
 #[derive(Clone, Copy)]
 pub(super) struct Branch {
-    /// The state with the last of them.
+    /// The state after the last acknowledged request.
     pub(super) tip: State,
     pub(super) acknowledged_at: Instant,
 }
 
 pub(super) struct Account {
-    /// The first one is the history of the set.
+    /// The first branch is the history of the set.
     pub(super) branches: Vec<Branch>,
     /// The newest configuration in which that history has grown: its members, number and first decree.
     pub(super) members: Arc<MemberSet>,
     pub(super) number: u32,
     pub(super) begins: Decree,
-    /// The hosts that had an entry of that configuration when it last acknowledged a request.
+    /// The hosts that had an entry of that configuration when the set last acknowledged a request.
     pub(super) voters: Vec<usize>,
     /// The configurations that primaries were asked for, with their numbers.
     pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
     /// The identities under which each set has acknowledged requests.
     pub(super) identities: [Vec<SetId>; 2],
-    /// The hosts that have run with another list, once for each time.
+    /// The hosts that have run with a wrong list of members, once for each such run.
     pub(super) relisted: Vec<usize>,
     pub(super) is_restored: bool,
     restored_at: Instant,
-    /// The hosts that have led with the vote of an old directory, and without some acknowledged requests.
+    /// The hosts that became primary with the help of an old directory, although they lacked acknowledged requests.
     pub(super) misled: BTreeSet<usize>,
-    /// A fault that nobody can detect has let somebody serve.
+    /// A fault that nobody can detect has let a member serve another history.
     pub(super) is_beyond: bool,
     /// Empty members, or an only voter without its identity, have founded another set, and could not know better.
     pub(super) is_refounded: bool,
-    /// A member has met a fork that was too short to be sure to notice it.
+    /// A member has met a fork that was so short that it may not notice it.
     pub(super) has_short_fork: bool,
-    /// An old directory has run while too few members could know that.
+    /// A member has run on an old directory while too few members could know that it was old.
     pub(super) was_blind: bool,
     /// A wiped member has founded a set, and could not know better.
     has_blind_founder: bool,
-    /// Since when two hosts have been in contact with different states.
+    /// For each pair of hosts whose states have forked, since when they have been in contact.
     pub(super) forked: BTreeMap<(usize, usize), Instant>,
 }
 
@@ -151,7 +151,7 @@ impl Driver<'_> {
         self.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(returned)
     }
 
-    /// A new process knows only what the last one had stored. Until it starts, it cannot be part of a majority anyway.
+    /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it was in no majority.
     pub(super) fn account_for_start(&mut self, host: usize) {
         for witnesses in self.all_witnesses() {
             witnesses
@@ -164,7 +164,7 @@ impl Driver<'_> {
         self.counts.lost += 1;
         self.all_witnesses().for_each(|witnesses| witnesses.known.retain(|witness, _| *witness != host));
         let known = &mut self.hosts[host];
-        // The only voter has nobody to learn the identity from, so it draws another one. Its older copies are then another set.
+        // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its directory are then another set.
         let is_alone = known
             .configuration
             .as_ref()
@@ -177,14 +177,14 @@ impl Driver<'_> {
         } else if let Some((Loss::Empty { has_met_history }, _)) = &mut known.loss {
             *has_met_history = false;
         } else if let Some((Loss::Old { witnesses, .. }, _)) = &mut known.loss {
-            // Nothing says any more which directory the others remember.
+            // Without its identity file, the directory cannot be compared with what the others remember.
             witnesses.known.clear();
         } else {
             known.loss = Some((loss, self.now));
         }
     }
 
-    /// A host participates in an election. If it has founded a set to do so, it counts as sound in any set that it meets later.
+    /// Records that a host participates in an election. If it founded a set to do so, it counts as sound in any set that it meets later.
     pub(super) fn account_for_election(&mut self, host: usize) {
         if self.hosts[host].worked_at.is_none() {
             self.hosts[host].worked_at = Some(self.now);
@@ -200,7 +200,7 @@ impl Driver<'_> {
         }
     }
 
-    /// What came after the snapshots may be lost, so the history of the set is the one that acknowledges first.
+    /// Records a restore of all machines. Requests after the snapshots may be lost, so the first history to acknowledge one is the set's.
     pub(super) fn account_for_restore(&mut self) {
         let account = &mut self.account;
         (account.is_restored, account.number, account.begins) = (true, 0, Decree::ZERO);
@@ -209,7 +209,7 @@ impl Driver<'_> {
         self.all_witnesses().for_each(|witnesses| witnesses.known.clear());
     }
 
-    /// Notes what the contacts of the last moment have taught the members.
+    /// Records what the members have learned from their contacts since the last call.
     pub(super) fn keep_account(&mut self) {
         let (now, mut snapshots) = (self.now, std::mem::take(&mut self.snapshots));
         for snapshot in snapshots.values_mut() {
@@ -251,7 +251,7 @@ impl Driver<'_> {
 
     fn review_loss(&mut self, host: usize) {
         let Some((_, since)) = self.hosts[host].loss else { return };
-        // A secondary may always be one decree behind, so it has to reach a fixed state.
+        // The host must reach one fixed state, not the newest, because a secondary may always lag by one decree.
         let news =
             self.account.branches.first().filter(|main| main.acknowledged_at > since).map(|main| main.tip);
         self.hosts[host].awaits = self.hosts[host].awaits.or(news);
@@ -267,7 +267,7 @@ impl Driver<'_> {
             self.hosts[host].loss = None;
             return self.note(host, || "has all that was acknowledged, and is ready".to_owned());
         }
-        // A meeting comes too late for a member that has already founded a set.
+        // Contact with a history does not count if the member has already founded a set.
         let has_history = |other: &Host| {
             let has_learned =
                 known.state != State::default() && self.histories.contains(other.state, known.state);
@@ -283,8 +283,8 @@ impl Driver<'_> {
         }
     }
 
-    /// A member that is ahead, with only a checkpoint where the other one ends, compares at sparse decrees. It is sure to notice a
-    /// fork only if that is longer than a quarter of the distance to its own end.
+    /// Records forks that may go unnoticed. A member whose checkpoint is beyond the other's last decree compares hashes only at sparse
+    /// decrees. It is sure to notice a fork only if the other's branch is longer than a quarter of its own.
     fn note_short_forks(&mut self) {
         for &(from, to) in self.network.contacts.keys() {
             let (one, other) = (&self.hosts[from], &self.hosts[to]);
@@ -306,7 +306,7 @@ impl Driver<'_> {
         self.hosts[self.first_set()].iter().any(|host| host.node.id == id && is_meant(host))
     }
 
-    /// Whether enough members of the configuration of this host were empty, and knew of no history, to found a set.
+    /// Whether enough members of this host's configuration were empty and unaware of any history, so that they could found a set.
     pub(super) fn could_found(&self, host: usize) -> bool {
         let is_unaware = |host: &Host| matches!(host.loss, Some((Loss::Empty { has_met_history: false }, _)));
         let Some(own) = self.hosts[host].configuration.as_ref().filter(|_| is_unaware(&self.hosts[host]))
@@ -320,7 +320,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Whether the directory of this host is old, and a majority with it may have nobody who knows that.
+    /// Whether this host runs on an old or copied directory, and some majority has no member that knows it.
     pub(super) fn could_go_unnoticed(&self, host: usize) -> bool {
         let known = &self.hosts[host];
         match &known.loss {
@@ -329,7 +329,7 @@ impl Driver<'_> {
                     |id| witnesses.known.keys().all(|witness| self.hosts[*witness].node.id != id);
                 members.has_majority(is_unaware) || self.account.members.has_majority(is_unaware)
             }
-            // Any other member sees that a twin is not at the address of its id.
+            // Only a sole voter's twin goes unnoticed, because any other member sees that the twin has the wrong address.
             Some((Loss::Copy, _)) => known
                 .configuration
                 .as_ref()
@@ -338,7 +338,7 @@ impl Driver<'_> {
         }
     }
 
-    /// The fault that nobody can detect and that lets this host acknowledge another history, if there is one.
+    /// The undetectable fault, if any, that excuses this host for acknowledging another history.
     pub(super) fn excuse(&self, host: usize) -> Option<&'static str> {
         let account = &self.account;
         let has_voted = |host: usize| {
@@ -358,7 +358,7 @@ impl Driver<'_> {
         } else if account.has_blind_founder || self.could_found(host) {
             Some("empty members have founded a set")
         } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
-            // All directories are old, but those with the requests since the restore know them.
+            // After a restore all directories are old. Only contact with a member that has the newer requests reveals a fork.
             let has_met = |other: usize| self.is_current(other) && self.contact(host, other) >= UNTIL_TOLD;
             let has_met = self.first_set().any(has_met)
                 || account.forked.iter().any(|((one, other), since)| {

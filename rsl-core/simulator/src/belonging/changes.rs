@@ -1,4 +1,4 @@
-//! Changes of the members, in the stages of the driver that ships: questions, review, introductions, proposal.
+//! Changes of the members, in the same stages as in production: questions, review, introductions, proposal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as Engine
 use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet};
 use rsl_core_protocol::wire::{Announcement, Message, Named};
 
-/// The connections on which members are asked have this number plus the index of their change.
+/// A question to a member uses this connection number plus the index of its change.
 pub(super) const QUESTIONS: u64 = 1 << 62;
-/// How long a change waits for its introductions, and for the answers of a stage.
+/// How long a change waits for its introductions, and how long each stage waits for its answers.
 const PATIENCE: Duration = Duration::from_secs(1);
 const STAGE: Duration = Duration::from_millis(20);
 
@@ -30,11 +30,11 @@ enum Stage {
 pub(super) struct Change {
     primary: RunId,
     proposal: rsl_core_node::Change,
-    /// The number of the configuration that it would begin.
+    /// The number of the configuration that the change would begin.
     number: u32,
     stage: Stage,
     probes: Vec<Probe>,
-    /// The members that have taken their introduction.
+    /// The members that have confirmed their introduction.
     told: Vec<MemberId>,
 }
 
@@ -111,7 +111,7 @@ impl Driver<'_> {
                 }
             }
             Stage::Reviewed(_) | Stage::Introduced => {
-                // The answer to an introduction repeats the run.
+                // A member confirms its introduction by repeating the number of its run.
                 if matches!(Named::from(message), Named::InquiryResponse(answer) if answer.doubt.is_some_and(|doubt| doubt.run == answer.number))
                 {
                     change.told.push(asked.id);
@@ -126,7 +126,7 @@ impl Driver<'_> {
         }
     }
 
-    /// `None` if the change fails.
+    /// Runs the next stage of a change. Returns `None` if the change fails.
     fn next_stage(&mut self, index: usize) -> Option<()> {
         let Change { primary, stage, ref proposal, ref probes, ref told, number } = self.changes[index];
         let (proposal, probes, untold) =
@@ -153,7 +153,7 @@ impl Driver<'_> {
             Stage::Introduced => {
                 untold.map_or(Some(()), review)?;
                 let members = Arc::new(proposal.members.clone());
-                // Only changes with non-voting members depend on the one before.
+                // The previous change matters only with non-voting members, which this profile does not have.
                 proposal
                     .submit(state, &LastChange::default(), Cookie::NONE, || Some(node.core().status()))
                     .ok()?;

@@ -11,13 +11,13 @@ use crate::member::Member;
 use crate::world::Check;
 use rsl_core_protocol::types::{Decree, MemberSet};
 
-/// After so much contact, a member acknowledges no history of its own.
+/// After this much contact with a serving member, a member must have stopped acknowledging requests in its own fork.
 const UNTIL_STOPPED: Duration = Duration::from_secs(10);
-/// After so much contact, two members are not both ready with different states.
+/// After this much contact, two members with different states must not both be ready.
 pub(super) const UNTIL_COMPARED: Duration = Duration::from_secs(15);
 
 impl Driver<'_> {
-    /// A host has answered requests of its clients with its present state.
+    /// Checks and records that a host has answered requests of its clients in its present state.
     pub(super) fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
         let (set, state, now) = (self.hosts[host].set, self.hosts[host].state, self.now);
         self.counts.acknowledged += 1;
@@ -49,14 +49,14 @@ impl Driver<'_> {
             self.account.voters = self.first_set().filter(has_voted).collect();
         }
         if index == 0 && (host == self.scenario.twin() || own.members != self.account.members) {
-            // It has been faster than the set, so the fork will show at a member that has lost nothing.
+            // A twin or a host with another list has acknowledged first, so the fork will show at a member that has lost nothing.
             self.account.is_refounded |= self.could_found(host);
             self.account.is_beyond |= self.could_found(host) || self.could_go_unnoticed(host);
         }
         self.check_own_history(host, index)
     }
 
-    /// The set serves with other members. The operator stops most of those that have left.
+    /// Records that the set serves with a new configuration. The operator stops most of the removed members.
     fn enter(&mut self, number: u32, begins: Decree, members: &Arc<MemberSet>) {
         let earlier = std::mem::replace(&mut self.account.members, Arc::clone(members));
         (self.account.number, self.account.begins) = (number, begins);
@@ -72,7 +72,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Adds the history of a host to those with acknowledged requests. Only the first needs no excuse.
+    /// Records a new history with acknowledged requests. Any but the first is a violation, unless an undetectable fault excuses it.
     fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
         if let Some(main) = self.account.branches.first() {
             let Some(excuse) = self.excuse(host) else {
@@ -98,7 +98,7 @@ impl Driver<'_> {
         Ok(self.account.branches.len() - 1)
     }
 
-    /// No excuse lasts: two histories do not both continue once their members are in contact.
+    /// Checks that two histories do not both continue once their members are in contact. No excuse covers that.
     fn check_own_history(&self, host: usize, index: usize) -> Check {
         let lately = self.scenario.plan.load * 4;
         let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
@@ -121,7 +121,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Whether two hosts belong to sets of their own by a founding that nobody could prevent.
+    /// Whether two hosts belong to different sets, because one was founded in a way that nobody could prevent.
     fn are_two_sets(&self, one: usize, other: usize) -> bool {
         let set = |host: usize| self.hosts[host].member().and_then(Member::set);
         set(one) != set(other)
@@ -153,14 +153,14 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// A host has nothing of the other set.
+    /// Checks that a host has neither requests nor the identity of the other set.
     pub(super) fn check_set(&mut self, host: usize) -> Check {
         let (known, other) = (&self.hosts[host], 1 - self.hosts[host].set);
         let has_identity = known
             .member()
             .and_then(Member::set)
             .is_some_and(|own| self.account.identities[other].contains(&own));
-        // In a list of two, the other set is all the other members.
+        // In a set of two, a wiped member cannot detect that its only peer belongs to the other set.
         let has_one_peer = known.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
         if has_identity
             && has_one_peer

@@ -10,10 +10,10 @@ use crate::checker::Violation;
 use crate::world::Check;
 use rsl_core_protocol::types::{Instant, MemberSet};
 
-/// What copies, the restarts after them and the pause of a client may add to ten election delays.
+/// The time for copies and the restarts after them, which the set gets in addition to ten election delays.
 const COPIES: Duration = Duration::from_secs(3);
 
-/// Each phase after the slips has the time at which it began.
+/// The phase of a run. Each phase after the slips holds the time at which it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Slips,
@@ -73,7 +73,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Whether the hosts that have lost nothing and follow no other history are a majority, also of any change that may be under way.
+    /// Whether the hosts that have lost nothing and have not forked are a majority, also in each proposed configuration.
     fn has_sound_majority(&self) -> bool {
         let account = &self.account;
         let is_sound = |host: usize| {
@@ -84,10 +84,10 @@ impl Driver<'_> {
             // Before the first request the founders have had nothing to lose.
             let is_founder =
                 account.branches.is_empty() && self.counts.lost == 0 && host < self.scenario.founders;
-            // An old directory that nobody could notice may have committed empty decrees in place of this member's.
+            // An unnoticed old directory may have committed empty decrees in place of the decrees that this member has.
             let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
                 || (account.was_blind && known.member().is_some_and(|member| member.machine.state.differs()));
-            // After a restore, a late member may still tell a ready one that its snapshot was older.
+            // After a restore, a member that starts late may still tell a ready member that its snapshot was older.
             let is_told =
                 account.is_restored && known.member().is_some_and(|member| member.node.core().must_relearn());
             known.is_used
@@ -140,11 +140,11 @@ impl Driver<'_> {
             if !is_member || !matches!(known.loss, Some((Loss::Old { .. }, _))) {
                 continue;
             }
-            // Empty decrees of its own are a fork too, which no state shows.
+            // Empty decrees of the member's own are a fork too. No state shows that fork, but the member stops for it.
             let has_stopped = known.member().is_some_and(|member| member.machine.state.differs());
-            // So is a ballot with which it has won alone, above those of the log that it has to learn.
+            // The member has also forked if it won an election alone, with a ballot above those in the log that it has to fetch.
             let has_outbid = is_overdue && known.worked_at.is_some();
-            // "Neither counts the other until you correct the list", which a checkpoint has made permanent here.
+            // "Neither counts the other, and no new set begins, until you correct the list". Here a checkpoint has made the list permanent.
             let keeps_list = self.account.relisted.contains(&host)
                 && known.configuration.as_ref().is_some_and(|own| {
                     own.number == self.account.number && own.members != self.account.members

@@ -1,4 +1,4 @@
-//! The tree of all states that any process has had. A state is known by the count and the chained hash of its requests.
+//! The tree of all states that any process has had. The count and the chained hash of its requests identify a state.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ pub(super) struct State(usize);
 struct Entry {
     before: State,
     depth: usize,
-    /// The decree that has led to it.
+    /// The decree that has led to this state.
     decree: Decree,
-    /// Whether it has requests of the clients of the first set, and of the second.
+    /// Whether the state includes requests from clients of the first set, and of the second.
     sets: [bool; 2],
 }
 
 pub(super) struct Histories {
-    /// The first is the empty state.
+    /// The first entry is the empty state.
     entries: Vec<Entry>,
     by_digest: BTreeMap<[u64; 2], State>,
 }
@@ -33,7 +33,7 @@ impl Histories {
         if count == 0 { Some(State(0)) } else { self.by_digest.get(&[count, hash]).copied() }
     }
 
-    /// The state with this digest, which a decree with requests of these sets has made of `before`.
+    /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had requests in the decree.
     pub(super) fn after(
         &mut self,
         before: State,
@@ -67,7 +67,7 @@ impl Histories {
         self.contains(one, other) || self.contains(other, one)
     }
 
-    /// The first decree after which two processes had different states. Each has a state, and has executed up to a decree.
+    /// The first decree after which two processes had different states. Each argument is a state and the last executed decree.
     pub(super) fn fork(
         &self,
         (mut one, end): (State, Decree),

@@ -1,4 +1,4 @@
-//! The machines, the processes on them, and the clients that write at any process that lets them.
+//! The machines, their processes, and the clients, which write at any process that admits requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -53,22 +53,22 @@ pub(super) struct Host {
     /// 0 for the first set, and 1 for the second.
     pub(super) set: usize,
     pub(super) disk: SimDisk,
-    /// The members that its next start is given.
+    /// The list of members for the host's next start.
     pub(super) list: Option<Arc<MemberSet>>,
-    /// The operator means it to run.
+    /// The operator wants the host to run.
     pub(super) is_used: bool,
     pub(super) run: Option<Run>,
     pub(super) isolated_until: Instant,
-    /// What its last process had, and the last decree in its log.
+    /// The state and the last executed decree of the host's latest process, and the last decree in its log.
     pub(super) state: State,
     pub(super) executed: Decree,
     pub(super) accepted: Decree,
     pub(super) configuration: Option<Configuration>,
-    /// What its directory lacks, and since when.
+    /// What the host's directory has lost, and when.
     pub(super) loss: Option<(Loss, Instant)>,
-    /// A state that the set has acknowledged since then. Once the host has it and is ready, it lacks nothing.
+    /// A state that the set has acknowledged since that loss. The loss is over once the host has that state and is ready.
     pub(super) awaits: Option<State>,
-    /// When it has first taken part in an election since its last loss.
+    /// When the host first participated in an election since its last loss.
     pub(super) worked_at: Option<Instant>,
 }
 
@@ -142,7 +142,7 @@ impl Driver<'_> {
         self.hosts[id.host].run.as_mut().filter(|run| run.id == id)
     }
 
-    /// Starts the process of a host, if that is meant to run and its address is free.
+    /// Starts the process of a host, if the host is meant to run and its address is free.
     pub(super) fn start(&mut self, host: usize) -> Check {
         let (known, scenario) = (&self.hosts[host], self.scenario);
         if !known.is_used
@@ -204,7 +204,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Something arrives at the sockets of a process.
+    /// Delivers an event to the sockets of a process.
     pub(super) fn arrive(&mut self, id: RunId, event: NodeEvent) {
         if let Some(run) = self.run_of(id) {
             run.member.sockets.arrived.push(event);
@@ -212,7 +212,7 @@ impl Driver<'_> {
         }
     }
 
-    /// Another thread of a process tells its loop something.
+    /// Gives the loop of a process an event from one of its other threads.
     pub(super) fn give(&mut self, id: RunId, event: EngineEvent) {
         if let Some(run) = self.run_of(id) {
             run.member.mailbox.push(NodeEvent::Engine(event));
@@ -285,7 +285,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Follows what a process has done with its application.
+    /// Records and checks the calls of a process to its application.
     fn take_calls(&mut self, id: RunId) -> Check {
         let (host, mut answers) = (id.host, 0);
         let Some(run) = self.run_of(id) else { return Ok(()) };
@@ -373,7 +373,7 @@ impl Driver<'_> {
     }
 }
 
-/// Whether one of the next errands closes the connection of a message before that has left.
+/// Whether a later errand closes the message's connection before the message is flushed.
 fn is_dropped(to: Destination, next: &[Errand]) -> bool {
     let actions = next.iter().filter_map(|errand| match errand {
         Errand::Send(..) => None,

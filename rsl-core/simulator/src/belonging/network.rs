@@ -25,7 +25,7 @@ const REPORT_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Link {
     node: Node,
     pub(super) connection: Option<u64>,
-    /// Somebody at that address has answered with an announcement.
+    /// A process at the peer's address has answered with an announcement.
     has_announced: bool,
     last_send: Option<Instant>,
     reports_at: Instant,
@@ -45,12 +45,12 @@ pub(super) struct Network {
     opened: u64,
     /// The two sets can reach each other.
     pub(super) is_joined: bool,
-    /// Since when a host has reached another one. A process that hangs up does not end the contact: a death or a partition does.
+    /// Since when a host has been in contact with another. A death or a partition ends the contact, and a closed connection does not.
     pub(super) contacts: BTreeMap<(usize, usize), Instant>,
 }
 
 impl Run {
-    /// Brings up to date what its next turn reads about the connections.
+    /// Updates what the node's next turn reads about its connections.
     pub(super) fn show_links(&mut self) {
         let sockets = &mut self.member.sockets;
         sockets.links.clear();
@@ -75,13 +75,13 @@ impl Driver<'_> {
         near.filter(|host| is_wanted(&host.node)).find_map(|host| Some(host.run.as_ref()?.id))
     }
 
-    /// The same, unless a partition is in between.
+    /// Like [`listener`](Self::listener), but `None` if either host is isolated.
     pub(super) fn reach(&self, from: usize, is_wanted: impl Fn(&Node) -> bool) -> Option<RunId> {
         let is_open = |host: usize| self.hosts[host].isolated_until <= self.now;
         self.listener(from, is_wanted).filter(|to| is_open(from) && is_open(to.host))
     }
 
-    /// For how long one of two hosts has reached the other.
+    /// How long two hosts have been in contact, in either direction.
     pub(super) fn contact(&self, one: usize, other: usize) -> Duration {
         let since = [(one, other), (other, one)]
             .iter()
@@ -167,7 +167,7 @@ impl Driver<'_> {
         Some(connection)
     }
 
-    /// Each process calls the absent peers that have once announced themselves.
+    /// Each process reconnects to the absent peers that have once announced themselves.
     pub(super) fn redial(&mut self) {
         let mut absent = Vec::new();
         for run in self.hosts.iter().filter_map(|host| host.run.as_ref()) {
@@ -194,7 +194,7 @@ impl Driver<'_> {
             .map_err(|error| Violation::new("WIRE-62", error.to_string()))?;
         let announcement = Announcement::find(&message, bytes);
         let (from, to, direction, address) = if is_forward {
-            // The port of a caller says nothing about the one at which it listens.
+            // The connection comes from an ephemeral port, which says nothing about the port at which its opener listens.
             let port = 40_000 + u16::try_from(connection % 20_000).unwrap_or_default();
             (opener, acceptor, Direction::Inbound, SocketAddrV4::new(self.hosts[opener.host].node.ip, port))
         } else if message.kind().traits().is_answer {
@@ -220,7 +220,7 @@ impl Driver<'_> {
         }
     }
 
-    /// What is under way still arrives.
+    /// Closes a connection after the messages in flight have arrived.
     fn close_soon(&mut self, connection: u64) {
         if let Some(&Connection { latency, .. }) = self.network.connections.get(&connection) {
             self.after(latency, Event::Close(connection));

@@ -1,4 +1,4 @@
-//! What a seed means: a set, its settings, and a few incidents, each a series of steps at drawn times.
+//! What a seed determines: a set, its settings, and a few incidents, each a series of steps at random times.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use crate::plan::{Defaults, Plan, Profile, Service};
 use crate::rng::Rng;
 use rsl_core_protocol::engine::{Parameters, Settings};
 
-/// The hosts after the founders that may join the set. The twin follows them, and then the second set.
+/// The number of hosts after the founders that may join the set. Then follow the twin's host and the hosts of the second set.
 pub(super) const SPARES: usize = 3;
 
-/// One thing that the operator or the world does. Numbers are hosts, unless they have a name.
+/// One thing that the operator or the world does. A number without a field name is a host.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Start(usize),
@@ -24,7 +24,7 @@ pub(super) enum Step {
     /// The clients pause.
     Quiet(Duration),
     Checkpoint,
-    /// With neither host, the set enters another configuration with the same members.
+    /// A change of the members. Without `add` and `remove`, the set enters a new configuration with the same members.
     Change {
         add: Option<usize>,
         remove: Option<usize>,
@@ -47,7 +47,7 @@ pub(super) enum Step {
         list: Vec<usize>,
     },
     CorrectList(usize),
-    /// With a pause, the files are copied one after the other.
+    /// Copies a host's directory. With a pause, the files are copied one at a time while the host runs.
     Snapshot {
         host: usize,
         number: usize,
@@ -56,7 +56,7 @@ pub(super) enum Step {
     PutBack {
         number: usize,
     },
-    /// Each host is put back from the snapshot with the number `first` plus its own.
+    /// Each host is put back from the snapshot whose number is `first` plus the host's number.
     RestoreAll {
         first: usize,
     },
@@ -70,7 +70,7 @@ pub(super) enum Step {
     },
     /// The second set comes within reach, and one of its members has the address of the victim.
     TakeOver,
-    /// That member ends, and the victim returns. The rest of the second set keeps calling.
+    /// The process at the victim's address ends, and the victim returns. The rest of the second set keeps connecting to that address.
     GiveBack,
 }
 
@@ -92,16 +92,16 @@ pub(super) struct Incident {
     pub(super) steps: Vec<(Duration, Step)>,
 }
 
-/// The set that runs beside the first, at first in a network of its own.
+/// A second set that runs beside the first, initially in a separate network.
 pub(super) struct SecondSet {
     pub(super) size: usize,
     pub(super) has_same_ids: bool,
-    /// The founder whose address its first member has.
+    /// The founder of the first set whose address the second set's first member has.
     pub(super) victim: usize,
 }
 
 pub(super) struct Scenario {
-    /// Only what a [`Member`](crate::member::Member) reads of it counts.
+    /// A plan of the main simulator. Only the load, and the fields that a [`Member`](crate::member::Member) reads, matter.
     pub(super) plan: Plan,
     pub(super) defaults: Defaults,
     pub(super) founders: usize,
@@ -116,7 +116,7 @@ impl Scenario {
         let mut rng = Rng::new(seed, 40);
         let is_replicated = rng.chance(500);
         let defaults = if is_replicated || rng.chance(500) { Defaults::New } else { Defaults::Ported };
-        // The elections of a ported service take so long that nothing would happen between the steps.
+        // A ported service gets longer steps, because its elections take so long that nothing would happen between short ones.
         let unit = Duration::from_secs(if defaults == Defaults::New { 1 } else { 4 });
         let mut plan = Plan::new(seed, Profile::Ci);
         plan.settings =
@@ -175,7 +175,7 @@ impl Scenario {
     }
 }
 
-/// Draws the steps of incidents. It knows nothing of what the members will have done by then.
+/// Draws the steps of incidents before the run, so without knowing what the members will have done by then.
 struct Author {
     rng: Rng,
     unit: Duration,
@@ -191,7 +191,7 @@ impl Author {
         self.rng.between(self.unit * least, self.unit * most)
     }
 
-    /// Adds a step, some units after the one before.
+    /// Adds a step between `least` and `most` time units after the previous one.
     fn then(&mut self, least: u32, most: u32, step: Step) {
         let pause = self.units(least, most);
         self.at += pause;
@@ -318,7 +318,7 @@ impl Author {
         let pause = self.rng.millis(0, longest * 1_000);
         self.at += pause;
         if self.rng.chance(500) {
-            // What the others acknowledge meanwhile depends on the directory that is about to go back.
+            // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
             let (host, lasts) = (self.founder(), self.units(1, 4));
             self.then(0, 0, Step::Isolate { host, lasts });
             self.at += lasts;
@@ -345,7 +345,7 @@ impl Author {
         self.then(1, 6, Step::RestoreAll { first });
         let restored = self.at;
         for host in 0..hosts {
-            // The machine with the newest snapshot is the one that the others can contradict.
+            // The machine with the newest snapshot often starts late, because the others can then contradict its history.
             let is_late = self.rng.chance(if host + 1 == self.founders { 700 } else { 150 });
             let boots = restored + self.units(0, if is_late { 25 } else { 1 });
             self.steps.push((boots, Step::Start(host)));

@@ -1,4 +1,4 @@
-//! The steps of a scenario. One is left out only if it has no object, such as a checkpoint without a primary, and is counted then.
+//! Performs the steps of a scenario. A step that cannot apply, such as a checkpoint without a primary, is skipped and counted.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -19,14 +19,14 @@ use rsl_core_node::start::StartError;
 use rsl_core_protocol::format::IDENTITY_FILE;
 use rsl_core_protocol::types::{Decree, MemberSet, Node};
 
-/// A copy of a directory, on the shelf.
+/// A copy of a directory, kept to be put back later.
 pub(super) struct Snapshot {
     pub(super) host: usize,
     disk: SimDisk,
     /// The files that are still to be copied, and the pause after each.
     pending: Vec<PathBuf>,
     pause: Option<Duration>,
-    /// The last decree that it may have, and the members that it knew at first. None if it had not caught up yet.
+    /// The highest decree that the copy may hold, and the members when the copying began. `members` is `None` for an empty directory.
     pub(super) end: Decree,
     members: Option<Arc<MemberSet>>,
     /// How the host was started at that time.
@@ -123,7 +123,7 @@ impl Driver<'_> {
             Step::Wipe { host, is_listed } => self.wipe(host, is_listed),
             Step::DamageIdentity { host, is_listed } => return Ok(self.damage_identity(host, is_listed)),
             Step::TakeOver => {
-                // Sets without an identity cannot be told apart, and each has one when it has served.
+                // Sets without an identity cannot be told apart, so both must have served, which gives each an identity.
                 let can_happen =
                     !self.network.is_joined && self.account.identities.iter().all(|known| !known.is_empty());
                 let Some(second) = self.scenario.second_set.as_ref().filter(|_| can_happen) else {
@@ -189,7 +189,7 @@ impl Driver<'_> {
         self.restart_with(host, founders).map(|()| true)
     }
 
-    /// A start has failed. The operator does what the slip before it calls for.
+    /// Handles a failed start. The operator reacts as the preceding slip requires, and any other failure is a violation.
     pub(super) fn refused(&mut self, host: usize, error: &StartError) -> Check {
         self.note(host, || format!("does not start: {error}"));
         self.counts.refused += 1;
@@ -200,7 +200,7 @@ impl Driver<'_> {
         if host == self.scenario.twin() {
             self.retire(host);
         } else if is_founder && has_other_list {
-            // The step that corrects the list starts it again.
+            // The step that corrects the list starts the host again.
         } else if matches!(self.hosts[host].loss, Some((Loss::Old { is_torn: true, .. }, _)))
             || self.account.relisted.contains(&host)
         {
@@ -275,7 +275,7 @@ impl Driver<'_> {
         self.account_for_loss(host, Loss::EMPTY);
     }
 
-    /// Whether the second set calls at the address of this host. Without a list it could not know which set is meant.
+    /// Whether the second set connects to this host's address. Without a list, the host could not know which set is its own.
     fn is_contested(&self, host: usize) -> bool {
         self.phase == Phase::Slips
             && self.scenario.second_set.as_ref().is_some_and(|second| second.victim == host)

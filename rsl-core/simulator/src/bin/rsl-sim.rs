@@ -22,7 +22,7 @@ way: its trace hash says so. Clusters run in N threads, as many as there are pro
 depend on it. The summary names the rare branches of engine and replay that no seed reaches; with --reach-all the exit
 code is then 1.";
 
-/// As that of std, which panics when nobody reads any more: `rsl-sim --seed 1 --log full | head`.
+/// Like the macro of std, but it does not panic when the reader has gone: `rsl-sim --seed 1 --log full | head`.
 macro_rules! println {
     ($($text:tt)*) => {
         written(writeln!(io::stdout(), $($text)*))
@@ -33,13 +33,13 @@ fn written(result: io::Result<()>) {
     if let Err(error) = result
         && error.kind() != io::ErrorKind::BrokenPipe
     {
-        // Standard error may be on the same disk.
+        // A failure here is ignored, because standard error may be on the same full disk.
         let _ = writeln!(io::stderr(), "rsl-sim: standard output: {error}");
         std::process::exit(2);
     }
 }
 
-/// Runs that are spent on leaving out faults of a failing seed.
+/// The most runs that are spent on finding the faults that a failing seed needs.
 const SHRINK: usize = 200;
 
 struct Options {
@@ -122,7 +122,7 @@ fn main() -> ExitCode {
     // A panic is a finding, reported with its seed.
     std::panic::set_hook(Box::new(|_| {}));
     if options.log {
-        // What the replicas tell their operator stands between the events.
+        // Prints the replicas' diagnostic log between the simulator's events.
         tracing_subscriber::fmt().without_time().with_target(false).log_internal_errors(false).init();
     }
     let started = Instant::now();
@@ -148,7 +148,7 @@ fn main() -> ExitCode {
     if failures.is_empty() && !has_gaps { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs the seeds and gives their outcomes in order, until `goes_on` says no.
+/// Runs the seeds and passes their outcomes to `goes_on` in order, until it returns false.
 fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
     if options.log {
         for seed in options.seeds.clone() {
@@ -188,13 +188,13 @@ fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
     });
 }
 
-/// The one command that shows a seed again, event for event.
+/// The command that replays a seed, event for event.
 fn replay(seed: u64, profile: Profile) -> String {
     let simulator = "cargo run --release --package rsl-sim --";
     format!("{simulator} --seed {seed} --profile {} --log full", name(profile))
 }
 
-/// The faults that a failing seed takes; `None` when they are not searched for, or not found.
+/// The faults that a failing seed needs. `None` with `--no-shrink`, or if the search fails.
 fn needed_faults(seed: u64, options: &Options) -> Option<Vec<String>> {
     if options.shrink { shrink(seed, options.profile, SHRINK) } else { None }
 }
@@ -212,11 +212,11 @@ fn explain(outcome: &Outcome, options: &Options) {
     }
 }
 
-/// What this process has computed so far, in all threads: what it waits for others is not its speed. `None` where
-/// the system does not say so in `/proc`: then the clock on the wall counts.
+/// The CPU time of this process in all threads, which unlike wall time does not depend on the machine's
+/// load. `None` if `/proc` does not provide it.
 fn cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // Behind the name of the program, which may hold anything: user and system time, in hundredths of a second.
+    // The program's name may contain anything, so the fields are counted after it. User and system time are in hundredths of a second.
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
     Some(Duration::from_millis((ticks()? + ticks()?) * 10))

@@ -1,10 +1,9 @@
-//! What a disk must not do and does: stored bytes that change, pages that land in the wrong place, and pages of one write
-//! of which later ones arrive without earlier ones.
+//! Faults that a correct disk never has: stored bytes change, pages land in the wrong place, or the later pages
+//! of a write arrive without the earlier ones.
 //!
-//! Only what a reader can notice is done. The formats cannot tell a record that is gone at the end of a log from one
-//! that was never written, a header of a checkpoint (it has no checksum) from a good one, a Prepare from an older
-//! Prepare in its place, or the last vote of a log from the vote before it, written twice: a Prepare after it may be for
-//! a decree that was not accepted yet. What these lose is lost, for a legacy replica as for ours.
+//! Only damage that a reader can detect is injected. The file formats cannot detect these cases, for legacy replicas or for ours: the last
+//! record of a log is gone; the header of a checkpoint, which has no checksum, is changed; an older Prepare replaces a Prepare; the
+//! previous vote replaces the last vote of a log (a Prepare after it may be for a decree that was not accepted yet).
 
 use super::{Content, Rng, SimDisk, State};
 use crate::process::JOURNAL;
@@ -16,15 +15,15 @@ const _: () = assert!(PAGE_SIZE as u64 == PAGE, "the unit of the log format");
 /// How a stored page goes bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
-    /// One bit is another.
+    /// One bit is flipped.
     Flip,
-    /// It is empty: the sector was replaced, or the write never arrived.
+    /// The page is all zeroes: the sector was replaced, or the write never arrived.
     Zero,
-    /// It holds what was written elsewhere.
+    /// The page holds data that was meant for another place.
     Misdirected,
-    /// One bit is another in a small file of the directory, such as `promise.dat` or `journal.dat`.
+    /// One bit is flipped in a small file of the directory, such as `promise.dat` or `journal.dat`.
     SmallFile,
-    /// One bit is another in the header of a file of the journal.
+    /// One bit is flipped in the header of a journal file.
     Journal,
 }
 
@@ -36,22 +35,22 @@ impl Harm {
 /// Something that is wrong with a file.
 #[derive(Clone, Debug)]
 pub(super) enum Wound {
-    /// Of what is behind `synced` later pages are there and earlier ones are not.
+    /// After the offset `synced`, some pages are missing although later ones are present.
     Holes { file: usize, synced: usize },
     /// A page is not as it was stored.
     Page { file: usize, offset: usize, good: Vec<u8>, bad: Vec<u8> },
 }
 
-/// Bytes of a file that may go bad; of a record, or of the body of a checkpoint.
+/// A range of a file that may be damaged: a record, the body of a checkpoint, or the start of another file.
 struct Target {
     file: usize,
     offset: usize,
     length: usize,
-    /// Decree of a vote: another vote's page may land here.
+    /// The decree, if the range is a vote that a page of another vote may overwrite.
     vote: Option<u64>,
 }
 
-/// Takes some pages out of what survived behind `synced`, never the last one. True when something is missing.
+/// Zeroes some of the pages that have survived after `synced`, but never the last one. Returns whether it has zeroed any.
 pub(super) fn tear(content: &mut Content, synced: usize, rng: &mut Rng) -> bool {
     let first = synced.next_multiple_of(PAGE_SIZE);
     let mut torn = false;
@@ -70,7 +69,7 @@ fn put_page(content: &mut Content, offset: usize, page: &[u8]) {
     content.live[offset..offset + page.len()].copy_from_slice(page);
 }
 
-/// Every record but the last. Only a vote with another one after it can be told from one that landed in its place.
+/// Every record but the last. A misdirected write is detectable only in a vote that another vote follows.
 fn records(content: &Content, file: usize) -> Vec<Target> {
     let (mut targets, mut last_vote) = (Vec::new(), None);
     let Ok(mut scanner) = LogScanner::new(&content.durable[..]) else { return targets };
@@ -115,7 +114,7 @@ impl SimDisk {
         self.condition.lock().holes = allow;
     }
 
-    /// While nobody uses the disk, a stored page goes bad. What was done, if there was anything to be done it to.
+    /// Damages a stored page while no process uses the disk. Returns a description, or `None` if there was nothing to damage.
     pub(crate) fn harm(&self, harm: Harm, rng: &mut Rng) -> Option<String> {
         let state = &mut *self.state();
         let mut targets = Vec::new();
@@ -158,7 +157,7 @@ impl SimDisk {
                 } else {
                     let other = &targets[rng.index(targets.len())];
                     let page = state.files[other.file].durable.get(other.offset..other.offset + PAGE_SIZE)?;
-                    // An older vote for the same decree is what a superseded one looks like.
+                    // Another vote for the same decree would look like a superseded vote, so no reader could detect it.
                     (other.vote != target.vote).then(|| page.to_vec())?
                 };
                 (offset, good, bad)
@@ -175,8 +174,8 @@ impl SimDisk {
         Some(text)
     }
 
-    /// An operator cuts off what stands behind the last good record of a log and keeps an old replica from starting
-    /// [HARD-33] [HARD-367]. True when there was something.
+    /// An operator cuts off the bytes after the last good record of each log, which keep a legacy replica from starting. Returns
+    /// whether there were any [HARD-33] [HARD-367].
     pub(crate) fn cut_remains(&self) -> bool {
         let state = &mut *self.state();
         let mut cut = false;
@@ -204,7 +203,7 @@ impl SimDisk {
         cut
     }
 
-    /// Whether a replica may find something wrong.
+    /// Whether the disk has damage that a replica may find.
     pub(crate) fn is_wounded(&self) -> bool {
         !self.condition.lock().wounds.is_empty()
     }
@@ -226,12 +225,12 @@ impl SimDisk {
         })
     }
 
-    /// A replica has started: what was torn has been cut off.
+    /// Forgets the holes, because a successful start has cut them off.
     pub(crate) fn holes_are_cut(&self) {
         self.condition.lock().wounds.retain(|wound| matches!(wound, Wound::Page { .. }));
     }
 
-    /// Somebody who knows what was stored puts it back, as far as it is still in use. False if a damaged file is gone or set aside.
+    /// Undoes the damage in the files that are still in use. Returns false if a damaged file is gone or set aside.
     pub(crate) fn repair(&self) -> bool {
         let state = &mut *self.state();
         let mut is_whole = true;

@@ -74,7 +74,7 @@ impl SimDisk {
         newest
     }
 
-    /// A cleaner deletes the files in `Temp`, and a copy without the times gives the logs new ones.
+    /// Deletes the files in `Temp`, as a clean-up job would, and resets the times of logs and checkpoints, as a plain copy would.
     pub(crate) fn clean(&self, now: Duration) {
         let history = self.paths().into_iter().filter(|path| file_name(path).is_some());
         history.for_each(|path| self.set_modified(&path, now));

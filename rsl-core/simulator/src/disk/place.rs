@@ -1,4 +1,4 @@
-//! The disk as a process sees it: by paths, which may come to lead elsewhere while it runs.
+//! The disk as a process sees it: through paths, which may lead elsewhere after its directory is moved.
 
 use std::io;
 use std::path::Path;
@@ -8,7 +8,7 @@ use super::SimDisk;
 use crate::process::DIRECTORY;
 use rsl_core_storage::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, MemDisk, OpenMode};
 
-/// Paths in the member directory lead to what has taken its place, if anything has.
+/// A view of the disk in which the paths of a moved member directory lead to whatever has taken its place.
 pub(crate) struct ByPath(pub(crate) SimDisk);
 
 struct Lock {

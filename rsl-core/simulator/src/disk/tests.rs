@@ -1,4 +1,4 @@
-//! The simulated disk: what survives, what dies, what is damaged.
+//! Tests of the simulated disk: power failures, ended processes, and damage.
 
 use super::*;
 use rsl_core_protocol::format::Record;
@@ -20,8 +20,8 @@ fn content(disk: &SimDisk) -> Vec<u8> {
     rsl_core_storage::read_file(disk, Path::new("d/f"), 1000).unwrap()
 }
 
-/// [STOR-19] What was synced survives every power failure, the rest as a prefix; every prefix occurs; the death of a
-/// process loses nothing.
+/// Synced data survives every power failure. Of the rest a prefix survives, and every prefix occurs.
+/// A killed process loses nothing [STOR-19].
 #[test]
 fn power_failures_keep_a_prefix() {
     let mut seen = BTreeSet::new();
@@ -37,7 +37,7 @@ fn power_failures_keep_a_prefix() {
     assert_eq!(seen, (6..=10).collect());
 }
 
-/// Damage is done to what is stored only, it can be read, and it is put right again; holes are behind what was synced.
+/// Damage hits only synced data, shows in reads, and can be repaired. Holes appear only after the synced data.
 #[test]
 fn damage_is_seen_and_repaired() {
     let root = Path::new("d");
@@ -91,7 +91,7 @@ fn file_of(disk: &SimDisk) -> Arc<dyn DiskFile> {
     disk.open(Path::new("d/0.log"), OpenMode::Write).unwrap()
 }
 
-/// Names that were not synced may be gone; handles of the dead process do nothing any more; the lock is free.
+/// After a power failure, unsynced names may be gone, the handles of the dead process fail, and its lock is free.
 #[test]
 fn names_and_handles_die() {
     let (mut gone, mut kept) = (0, 0);
@@ -114,7 +114,7 @@ fn names_and_handles_die() {
     assert!(gone > 10 && kept > 10, "{gone} {kept}");
 }
 
-/// An armed disk goes off in the middle of a row of calls, and comes back with the crash.
+/// An armed disk loses power after the given number of calls, and works again after the crash.
 #[test]
 fn the_power_goes_off_at_a_call() {
     let disk = disk_with(b"a", b"");

@@ -27,7 +27,7 @@ fn execute(machine: &Machine, vote: &Vote) {
 }
 
 impl World<'_> {
-    /// `None` if there is no backup, or the logs do not reach back to it.
+    /// Makes a new set from one node's backup and any node's logs. `None` if there is no backup, or the logs do not reach back to it.
     pub(super) fn make_from_logs(
         &self,
         station: &mut Workstation,
@@ -51,8 +51,8 @@ impl World<'_> {
         }
     }
 
-    /// A backup that the node may have given some time ago: any of its checkpoints that holds a state, or else any state that its
-    /// logs lead to.
+    /// Makes a backup that the node could have given earlier: one of its checkpoints that holds a state, or else a state that
+    /// results from replaying a part of its logs.
     fn take_earlier_backup(
         &self,
         station: &mut Workstation,
@@ -77,7 +77,7 @@ impl World<'_> {
         station.back_up_checkpoint(&bytes).map(Some)
     }
 
-    /// The votes that the tools take for chosen, which they must be.
+    /// Reads the votes that the tools consider chosen, and checks that they are.
     fn chosen_in(
         &self,
         station: &Workstation,
@@ -100,7 +100,7 @@ impl World<'_> {
         is_loaded.then_some(machine).ok_or_else(|| refused("the application cannot load the backup"))
     }
 
-    /// Draws a cut that the logs reach, restores up to it, and works out the state that must result.
+    /// Draws a cut within the logs, restores up to that cut, and computes the state that must result.
     fn restore_after(
         &self,
         station: &mut Workstation,
@@ -115,7 +115,7 @@ impl World<'_> {
         let machine = self.reference(Some(
             &mut CheckpointReader::open(&*station.disk, Path::new(BACKUP)).map_err(violated)?,
         ))?;
-        // Most decrees have no requests or one, so the cut is often drawn among the others.
+        // Most decrees have one request or none, so the draw favours decrees with several requests.
         let fewest = station.rng.pick(&[0, 2, 2]);
         let places: Vec<usize> =
             (0..votes.len()).filter(|place| votes[*place].request_count() >= fewest).collect();
@@ -145,7 +145,7 @@ impl World<'_> {
     }
 }
 
-/// A cut before or inside a vote of a `Replicated`, whose state has the time `before`. `machine` executes what precedes the cut.
+/// Draws a cut before or inside a vote of a `Replicated`, and lets `machine` execute up to it. `before` is the set's time before the vote.
 fn cut_in(vote: &Vote, before: Time, machine: &Machine, station: &mut Workstation) -> Until {
     let (time, count) = (before.after(vote), vote.request_count());
     if time > before && station.rng.chance(300) {
@@ -154,7 +154,7 @@ fn cut_in(vote: &Vote, before: Time, machine: &Machine, station: &mut Workstatio
     let index = station.rng.index(count as usize + 1);
     let mut requests: Vec<_> = vote.requests().take(index).collect();
     if index > 0 {
-        // The commands that stay must be applied at the time that they had.
+        // The commands before the cut must be applied with the time that the whole vote had.
         requests.insert(0, Kind::Alarm.bare(Some(time)));
     }
     let part = Vote::new(*vote.header(), &VoteContent { requests, ..VoteContent::default() });

@@ -32,7 +32,7 @@ pub(super) fn start(
     store: &Store,
 ) -> Result<Member, StartError> {
     let mut engine = Parameters::from(plan.settings.clone());
-    // Without fast fail-over, votes are the only signs of a primary.
+    // Without fast fail-over, only votes show that a primary is alive, so they must come well within the election delay.
     engine.heartbeat_interval = engine.heartbeat_interval.min(engine.election_delay / 3);
     let launch = Launch {
         plan,
@@ -59,7 +59,7 @@ pub(super) fn start(
 }
 
 impl Member {
-    /// Compares its states with those of the old set. True when it has recovered as primary.
+    /// Compares the member's states with those of the old set. Returns true when the member has recovered as primary.
     fn check_calls(&mut self, history: &History, proved: Decree) -> Result<bool, Violation> {
         let mut serves = false;
         for call in self.machine.take_calls() {
@@ -112,8 +112,8 @@ pub(super) fn run(
     Err(fails(format!("it elects no primary: {reasons:?}")))
 }
 
-/// Beyond the fault model: one member gets a request that the others never see, in a vote with a correct checksum. Within seconds of
-/// its execution that member must stop, and the others must stay ready [V7-47].
+/// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that the others never see. That member
+/// must stop within seconds of executing it, and the others must stay ready [V7-47].
 pub(super) fn make_differ(set: &mut [Member], mut now: Instant, request: &[u8], patience: Duration) -> Check {
     let Some(odd) = set.iter().position(|member| !member.node.core().is_primary()) else { return Ok(()) };
     let (until, history) = (now + patience, &History::default());
@@ -127,7 +127,7 @@ pub(super) fn make_differ(set: &mut [Member], mut now: Instant, request: &[u8], 
             for event in &mut set[odd].sockets.arrived {
                 let NodeEvent::Packet(_, Message::Vote(vote), _) = event else { continue };
                 if vote.link().is_some() && forged.is_none() {
-                    // The next vote would not fit it, and this set has no transfers.
+                    // With linked votes, the next vote would not fit the forged one, and this driver has no transfers to repair that.
                     return Ok(());
                 } else if vote.decree() == *forged.get_or_insert(vote.decree().next()) {
                     let content = VoteContent {

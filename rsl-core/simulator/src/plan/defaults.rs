@@ -10,9 +10,9 @@ use rsl_core_protocol::types::{MemberId, ProtocolVersion};
 /// The two sets of defaults. A test of `rsl-core` compares them with the table of settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defaults {
-    /// Those of a service that comes from the legacy library.
+    /// The defaults of a service that comes from the legacy library.
     Ported,
-    /// Those of a new service.
+    /// The defaults of a new service.
     New,
 }
 
@@ -61,7 +61,7 @@ impl Defaults {
         if is_recommended { Some(Defaults::New) } else { Rng::new(seed, 18).pick(&drawn) }
     }
 
-    /// The same with the sizes of `drawn`, because no run is long enough to fill a log of the real size.
+    /// These defaults with the size limits of `drawn`, because no run is long enough to fill a log of the real size.
     pub(crate) const fn with_sizes_of(self, drawn: &Settings) -> Settings {
         Settings {
             max_checkpoint_interval: drawn.max_checkpoint_interval,
@@ -72,7 +72,7 @@ impl Defaults {
     }
 }
 
-/// Whether a seed runs what the README recommends: `Replicated` with its defaults. Half of those without legacy members do.
+/// Whether a seed runs what the README recommends: `Replicated` with its defaults. Half of the seeds without legacy members do.
 pub(super) fn is_recommended(seed: u64) -> bool {
     Rng::new(seed, 20).chance(500)
 }
@@ -89,7 +89,7 @@ impl Plan {
         self
     }
 
-    /// Sets the switches of the defaults, and lets some sets be in the middle of a change to other settings.
+    /// Sets the switches that belong to the defaults. In some plans the members also differ, as during a change of the settings.
     pub(super) fn with_defaults(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 19);
         if let Some(defaults) = self.defaults {
@@ -105,12 +105,11 @@ impl Plan {
     /// The defaults that take the place of the plan's settings at one start of a node, if any do.
     pub(crate) fn defaults_of_start(&self, node: usize, rng: &mut Rng) -> Option<Defaults> {
         let other = self.other_defaults.filter(|_| rng.chance(500));
-        // A legacy primary has no heartbeats for the short delay of a new service.
+        // A legacy primary sends no heartbeats that are frequent enough for the short election delay of a new service.
         if self.models[node] { other.or(self.defaults).map(|_| Defaults::Ported) } else { other }
     }
 
-    /// The longest election delay of any member. Drawn settings may repeat a step more slowly than that, and then count with that
-    /// time.
+    /// The longest election delay of any member. With drawn settings, a longer retry interval or timeout counts instead.
     pub(crate) fn slowest_delay(&self) -> Duration {
         let own = &self.settings;
         let steps = [

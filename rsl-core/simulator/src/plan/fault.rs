@@ -12,9 +12,9 @@ use crate::tools::Tool;
 pub(crate) enum Stop {
     /// They are lost.
     Lose,
-    /// They arrive when it is over, as with a TCP connection that survives.
+    /// They arrive when the partition ends, as on a TCP connection that survives.
     Hold,
-    /// Small packets pass. A large one never arrives, and holds up all after it on its connection.
+    /// Small packets pass. A large one never arrives, and blocks all later packets on its connection.
     Large,
     /// Packets pass, and the learn port is silent.
     Transfers,
@@ -23,7 +23,7 @@ pub(crate) enum Stop {
 /// Something that goes wrong, or that an operator does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A replica dies after `fuse` more effect boundaries (`None` = now, whatever is under way).
+    /// A replica dies after `fuse` more actions or steps, and `crash` and `down` are drawn anew. With `None` it dies at once.
     Crash { node: usize, crash: Crash, fuse: Option<u32>, down: Duration },
     /// All replicas lose power at once.
     Blackout { down: Duration },
@@ -35,7 +35,7 @@ pub(crate) enum Fault {
     Storm { lasts: Duration },
     /// The connections between two replicas break; what is in flight is lost, or arrives late.
     Reset { a: usize, b: usize, late: bool },
-    /// The connections between a replica and some others stay open, and deliver nothing ever again. New ones work.
+    /// The connections between a replica and some others stay open, but never deliver anything again. New connections work.
     Mute { node: usize, others: Vec<usize> },
     /// Syncs take long.
     SlowDisk { node: usize, lasts: Duration },
@@ -45,21 +45,21 @@ pub(crate) enum Fault {
     FullDisk { node: usize, lasts: Duration },
     /// Decrees take long to execute.
     SlowExecution { node: usize, lasts: Duration },
-    /// The application stands still in one call.
+    /// The application hangs in one call.
     HangExecution { node: usize, lasts: Duration },
     /// The application declines to save.
     RefuseSaves { node: usize, lasts: Duration },
     /// The application declines to lead.
     Unelectable { node: usize, lasts: Duration },
-    /// The accept gate is closed.
+    /// The application declines the messages of other members.
     CloseGate { node: usize, lasts: Duration },
-    /// The operator asks the primary to give up.
+    /// The operator asks the primary to step down.
     Relinquish,
     /// The operator wants this replica as primary.
     Promote { node: usize },
-    /// The operator names the next primary, to the present one or to that node.
+    /// The operator names `node` as the next primary. The request goes to the present primary, or else to `node` itself.
     HandOver { node: usize, at_primary: bool },
-    /// A request that takes longer on a link than any timer waits.
+    /// A request whose transmission may outlast the protocol's timeouts.
     LongRequest,
     /// The operator changes the member set.
     Reconfigure,
@@ -67,21 +67,21 @@ pub(crate) enum Fault {
     SaveState,
     /// `rsl checkpoint` at one member.
     Checkpoint { node: usize },
-    /// The store of an application fails after so many writes.
+    /// The store of an application fails after this many writes.
     StoreFails { node: usize, writes: u64 },
     /// The store is deleted, and the directory stays.
     LoseStore { node: usize, down: Duration },
     /// Checkpoints get longer or shorter.
     Pad { length: u64 },
-    /// The primary replicates its last decree, and is ended later [PROTO-99].
+    /// The primary takes its last request, and the operator ends it after `lasts` [PROTO-99].
     Drain { lasts: Duration },
     /// The replica dies, and what it had stored is damaged.
     Harm { node: usize, harm: Harm, down: Duration },
-    /// Power fails, and of what was not synced later pages are there and earlier ones are not.
+    /// The power fails and leaves holes in unsynced data: later pages survive, and earlier ones do not.
     Holes { node: usize, down: Duration },
     /// The replica dies, and comes back without some of its files.
     Lose { node: usize, loss: Loss, down: Duration },
-    /// The directory of a node is put back after this time, as it is now. `is_late`: the volume is not mounted meanwhile.
+    /// The directory is copied at once, and the copy replaces it after `lasts`. With `is_late`, the node runs on an empty one meanwhile.
     OldDirectory { node: usize, is_late: bool, lasts: Duration },
     /// The operator restores a backup at one member while the others run, and empties its directory after this time.
     RestoreOne { node: usize, lasts: Duration },
@@ -89,30 +89,30 @@ pub(crate) enum Fault {
     DeleteFiles { node: usize, checkpoints: bool },
     /// The directory is renamed or its volume is detached while the replica runs.
     MoveDirectory { node: usize, is_unmounted: bool },
-    /// The process stands still, and then handles all that has piled up in one turn.
+    /// The process is frozen, and then handles everything that has piled up in one turn.
     Freeze { node: usize, lasts: Duration },
     /// Messages between these nodes and the others are stopped.
     Split { side: Vec<usize>, stop: Stop, lasts: Duration },
-    /// The operator makes these nodes the members, whichever they were.
+    /// The operator replaces the list of members with these nodes.
     Replace { members: Vec<usize> },
     /// The operator makes a new set of `size` members from copies of these directories.
     NewSet { left: Vec<usize>, size: usize, tool: Tool },
     /// The operator vouches for the directory, if it is new.
     Vouch { node: usize },
-    /// The wall clock of the node with the bad one is a year ahead or behind.
+    /// The wall clock of [`Service::bad_clock`](super::Service::bad_clock) is a year ahead or behind.
     WrongClock { ahead: bool, lasts: Duration },
     /// The fault hits the primary, if there is one.
     AtPrimary(Box<Fault>),
-    /// The operator ends the replica in good order, and starts it again.
+    /// The operator stops the replica in an orderly way, and starts it again.
     Unload { node: usize },
-    /// The application has another replica's checkpoint copied [XFER-26].
+    /// The application asks its replica to copy the checkpoint of `source` [XFER-26].
     CopyState { node: usize, source: usize },
-    /// From now on, and after everything else is healed, the replica says something wrong [HARD-391].
+    /// The replica reports one wrong value for the rest of the run, even after the healing [HARD-391].
     Misreport { node: usize, says: Misreport },
 }
 
 impl Fault {
-    /// Whether it ends soon by itself, and loses nothing that was durable.
+    /// Whether the fault ends soon by itself, loses no durable data, and keeps the members.
     pub(crate) fn is_mild(&self) -> bool {
         match self {
             Fault::AtPrimary(fault) => fault.is_mild(),
@@ -137,7 +137,7 @@ impl Fault {
         }
     }
 
-    /// Directs the fault at a node, if it has one.
+    /// Directs the fault at `target`. The kinds that are not listed here keep their own node.
     pub(crate) fn aim_at(&mut self, target: usize) {
         if let Fault::Crash { node, .. }
         | Fault::Block { from: node, .. }
@@ -169,7 +169,7 @@ impl Fault {
 /// The number of kinds that [`common`] knows, without the change of members.
 pub(super) const COMMON_KINDS: u64 = 18;
 
-/// Draws the kinds of faults this seed knows, then faults of these kinds at random times.
+/// Draws the kinds of faults for this seed, then faults of these kinds at random times.
 pub(super) fn faults(
     rng: &mut Rng,
     members: usize,
@@ -194,7 +194,7 @@ pub(super) fn faults(
     faults
 }
 
-/// Something that the disk of the frail node does.
+/// Draws a fault that damages the stored data of `node`, and its time.
 pub(super) fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration, Fault) {
     let (at, down) = (rng.between(Duration::ZERO, safety), rng.millis(10, 3_000));
     let fault = match rng.below(4) {
@@ -204,8 +204,8 @@ pub(super) fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration
     (at, fault)
 }
 
-/// Which of the first members says what from when on, if those left are a majority of ours. Old replicas believe every
-/// member, so that another one of them would not be sound for long.
+/// May draw a liar among the first members: the node, the time from which it lies, and the wrong value. The other members must be a
+/// majority, and not legacy: a legacy replica believes every member, so it would not stay sound for long.
 pub(super) fn lie(
     rng: &mut Rng,
     models: &[bool],
@@ -219,7 +219,7 @@ pub(super) fn lie(
     (rng.chance(200) && sound).then_some((node, at, says))
 }
 
-/// What operators and applications ask of replicas now and then.
+/// Draws occasional orderly stops and checkpoint copies, which operators and applications ask for.
 pub(super) fn errands(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
     let count = if rng.chance(400) { 1 + rng.below(8) } else { 0 };
     let mut errand = || {

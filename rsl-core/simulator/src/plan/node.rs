@@ -15,11 +15,11 @@ pub(crate) struct NodePlan {
     pub(crate) scrub_interval: Option<Duration>,
     pub(crate) queue_limit: u64,
     pub(crate) execution_limit: u64,
-    /// Requests go to the engine at once, in any role. With the right timing the batching lets that happen too, but too seldom for
-    /// many votes in flight.
+    /// Requests bypass the batching and go straight to the engine, in any role. The batching allows the same with the right timing, but
+    /// too seldom to put many votes in flight.
     pub(crate) skips_batching: bool,
     pub(crate) waits_for_all_founders: bool,
-    /// The legacy members are swapped and taken back. Version 7 would close that way.
+    /// The operator swaps legacy members to this library and back. That needs pipelining off, because version 7 prevents the way back.
     pub(crate) swaps: bool,
 }
 
@@ -28,7 +28,7 @@ impl Plan {
         let (rng, delay) = (&mut Rng::new(self.seed, 17), self.settings.election_delay);
         let has_legacy = self.models.contains(&true);
         let found_with_pipelining = self.window.is_some() && rng.chance(500);
-        // The setting must have no effect while a legacy replica is a member.
+        // The setting `pipelining` must have no effect while a legacy replica is a member.
         let keeps_legacy = has_legacy && self.faults.iter().all(|(_, fault)| *fault != Fault::Reconfigure);
         self.node = NodePlan {
             pipelining: match self.window {

@@ -12,30 +12,30 @@ use crate::service::Flaw;
 /// The features of the service. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Service {
-    /// The shares of starts with these switches, per thousand.
+    /// Per 1000 starts, how many have this switch on. The same goes for `watches_execution`.
     pub(crate) fast_failover: u64,
     pub(crate) watches_execution: u64,
     pub(crate) lease: Option<Duration>,
     pub(crate) saves_in_turn: bool,
     /// Checkpoints are written from a snapshot.
     pub(crate) saves_aside: bool,
-    /// The application runs on the core of `Replicated`, with or without a time. One with a state on disk always does.
+    /// The application runs on the core of `Replicated`. An application with a state on disk does so even without this flag.
     pub(crate) is_replicated: bool,
     pub(crate) is_timed: bool,
     pub(crate) stores_state: bool,
-    /// It asks for checkpoints while it executes, as a state on disk in C++ does.
+    /// The application asks for checkpoints from within its execute callback, as a C++ service with a state on disk does.
     pub(crate) saves_like_ported: bool,
-    /// The share of loads within which the store dies, per thousand.
+    /// Per 1000 loads of a state, how often the store fails during the load.
     pub(crate) dies_in_load: u64,
     /// The share of requests that go to any member, per thousand.
     pub(crate) forwards: u64,
-    /// It offers a digest of its state, is upgraded while the set runs, and stops for other answers.
+    /// The service offers a digest of its state. With the next two flags, it is upgraded during the run, and stops if answers differ.
     pub(crate) has_digest: bool,
     pub(crate) has_versions: bool,
     pub(crate) stops_for_answers: bool,
-    /// Each of its versions has another digest.
+    /// Each version of the service computes its digest differently.
     pub(crate) changes_digest: bool,
-    /// What its factory makes, which decides where a checkpoint is proved.
+    /// Whether the objects of the service's factory may share data. That decides where a checkpoint is proved.
     pub(crate) objects: Objects,
     /// The node whose clock is wrong at times.
     pub(crate) bad_clock: Option<usize>,
@@ -45,11 +45,11 @@ pub(crate) struct Service {
 /// A mistake of the service or its operator, which the manual has a procedure for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Incident {
-    /// A command ends every member, or all but this one.
+    /// A command makes the application fail at every member, except at `immune`.
     Poison { immune: Option<usize> },
-    /// A command ends only this member, and the operator orders it to skip that without the others.
+    /// A command makes the application fail only at this member, and the operator orders a skip there without asking the others.
     BadBuild { node: usize },
-    /// A command has another answer and effect at this member.
+    /// A command has a different answer and effect at this member.
     Stray { node: usize },
     /// The operator has a sound member take the state of another one.
     NeedlessRepair,
@@ -108,7 +108,7 @@ impl Plan {
         self
     }
 
-    /// The mistakes of a service on `Replicated`. It comes last, because an incident takes away the faults that lose data.
+    /// Adds the mistakes of a service on `Replicated`. Call it last, because an incident removes the faults that lose data.
     pub(super) fn with_mistakes(mut self) -> Plan {
         let (rng, service) = (&mut Rng::new(self.seed, 30), &mut self.service);
         if !service.is_replicated && !service.stores_state {
@@ -129,7 +129,7 @@ impl Plan {
             service.incident =
                 Some(if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) });
             if service.incident == Some(Incident::Stray { node }) {
-                // Only digests show it for good, and members that stay at different versions compare none.
+                // Only digests reveal this difference permanently, and members at different versions do not compare digests.
                 (service.has_digest, service.has_versions) = (true, false);
             }
             self.faults.retain(|(_, fault)| fault.is_mild());
@@ -138,7 +138,7 @@ impl Plan {
         let dice = &mut Rng::new(self.seed, 74);
         (service.changes_digest, service.objects) =
             (dice.chance(300), dice.pick(&[Objects::MayShare, Objects::Separate]));
-        // A sole voter is a majority, and a change of the members may leave one.
+        // A change of the members may leave a sole voter, whose wrong clock or build would be a majority.
         let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
         if service.incident.is_none()
             && !service.stores_state

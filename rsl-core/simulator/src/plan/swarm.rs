@@ -1,6 +1,6 @@
 //! Swarm testing: each seed draws its own few kinds of faults and their sizes, from everything that the simulator can do.
 //!
-//! A run with all kinds at once seldom gets far, because each kind undoes the work of another. Nothing here knows a schedule.
+//! A run with all kinds at once seldom gets far, because each kind undoes the work of another. No sequence of faults is scripted.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use rsl_core_storage::Retention;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// One of those that every profile has.
+    /// A kind that every profile has, by its number in [`common`].
     Common(u64),
     Freeze,
     Split,
@@ -40,7 +40,7 @@ enum Kind {
     Vouch,
 }
 
-/// The kinds of a seed. A kind that is there twice happens twice as often.
+/// Draws the kinds of faults for a seed. A kind that is listed twice happens twice as often.
 fn kinds(rng: &mut Rng) -> Vec<Kind> {
     let share = rng.pick(&[50, 150, 400]);
     let mut kinds: Vec<Kind> = (0..COMMON_KINDS).map(Kind::Common).filter(|_| rng.chance(share)).collect();
@@ -93,13 +93,13 @@ fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
     }
 }
 
-/// At least one of the nodes.
+/// A random subset of the nodes, never empty.
 fn some_of(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     let (certain, share) = (rng.index(nodes), rng.pick(&[0, 400, 800]));
     (0..nodes).filter(|node| *node == certain || rng.chance(share)).collect()
 }
 
-/// Faults alone or in bursts, at any node or at the primary.
+/// Draws faults, alone or in bursts, at any node or at the primary.
 fn faults(
     rng: &mut Rng,
     kinds: &[Kind],
@@ -160,7 +160,7 @@ impl Plan {
             other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(3), max_logs: 1 + rng.index(4) },
             weather,
-            // A run has about as many requests whatever its timers.
+            // The load scales with the election delay, so that a run has about as many requests whatever its timers are.
             load: delay * rng.pick(&[1, 3, 3, 10, 30]) / 100,
             reads: rng.pick(&[100, 1000]),
             writes: rng.pick(&[1000, 1000, 100, 20]),
@@ -193,7 +193,7 @@ impl Plan {
         .with_service()
     }
 
-    /// Adds slow links, non-voting members, checked changes, handovers, checkpoints on demand, and slips of the operator.
+    /// Adds slow links, non-voting members, checked changes, handovers, checkpoints on demand, and an operator's mistakes.
     fn with_operations(mut self) -> Plan {
         let (rng, nodes, delay) =
             (&mut Rng::new(self.seed, 14), self.models.len(), self.settings.election_delay);

@@ -9,7 +9,7 @@ use rsl_core_protocol::wire::checksum;
 use super::{Build, Flaw, POISON, STRAY, Store};
 use crate::app::App;
 
-/// One of so many commands sets the alarm, for at most so many microseconds.
+/// One of this many commands sets the alarm. The next constant limits how far ahead.
 const ALARM_EVERY: u64 = 8;
 const LONGEST_ALARM: u64 = 1_000_000;
 
@@ -22,11 +22,11 @@ pub(super) struct Data {
     pub(super) alarm: Option<Time>,
     /// The sum of the times at which alarms have rung.
     rung: u64,
-    /// The transactions that an unfinished load still lacks. Only the digest shows it: the application continues regardless.
+    /// How many transactions an unfinished load still lacks. Only the digest shows this, and the application continues regardless.
     missing: u64,
-    /// A command has gone its own way at a member. Only the digest for the other members shows it.
+    /// A command has had a different effect at this member. Only the digest that the members compare shows it.
     pub(super) has_strayed: bool,
-    /// The same for the work of a bad build.
+    /// A bad build has corrupted the state. Again only that digest shows it.
     pub(super) is_spoiled: bool,
 }
 
@@ -89,7 +89,7 @@ pub(super) struct Model {
     pub(super) has_snapshots: bool,
     pub(super) is_timed: bool,
     pub(super) build: Build,
-    /// The version of the set, as it was told last.
+    /// The version of the set, as the core has last told the application.
     pub(super) version: u32,
 }
 
@@ -174,7 +174,7 @@ impl Application for Model {
 
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
         self.store.iter().for_each(Store::begin_load);
-        // The old state is gone before the new one proves readable.
+        // Like a real store, this one destroys the old state before it knows that the new one is readable.
         self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
         let mut whole = Data::load(from)?;
         whole.is_spoiled |= self.build.has(Flaw::Loads);

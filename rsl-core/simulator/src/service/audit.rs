@@ -1,4 +1,5 @@
-//! Checks the promises of `write_once`, of idempotency keys, and of the set's time and version, against the whole history, without the core's table of clients.
+//! Checks the promises of `write_once`, of idempotency keys, and of the set's time and version. It uses the whole
+//! history, and not the core's table of clients.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::checker::Violation;
 
 pub(super) type Check = Result<(), Violation>;
 
-/// Every attempt has a payload of its own. Most count as the same command, and a few as another one.
+/// Every attempt has its own payload. This fingerprint lets most payloads count as the same command, and a few as a different one.
 pub(super) fn fingerprint(command: &[u8]) -> u64 {
     u64::from(checksum(command).is_multiple_of(8))
 }
@@ -26,7 +27,7 @@ pub(super) struct Audit {
     times: BTreeMap<Decree, (Time, u32)>,
     /// By how many microseconds the time has gone back in each decree that has reset it.
     resets: BTreeMap<Decree, u64>,
-    /// Each use of a key: when its retention ends if the resets are undone, its answer and its fingerprint.
+    /// For each use of a key: the end of its retention on a clock without resets, its answer and its fingerprint.
     keys: BTreeMap<(u64, Position), (u64, Vec<u8>, u64)>,
 }
 
@@ -130,7 +131,7 @@ impl Audit {
         (at, time): (Position, Time),
         done: &Done<Vec<u8>>,
     ) -> Check {
-        // The resets count from the first key on.
+        // Only the resets after the first use of any key count.
         let (fingerprint, first) =
             (fingerprint(request.command), self.keys.keys().map(|(_, at)| at.decree).min());
         let undone =
@@ -164,7 +165,7 @@ impl Audit {
         }
     }
 
-    /// What a request at this position must get, unless it is new. The clients are too few for the set to forget any.
+    /// The answer that a repeat at this position must get, or `None` for a new request. The clients are too few for the set to evict any.
     fn due_to_repeat(
         &self,
         (id, fingerprint): (RequestId, u64),

@@ -12,10 +12,11 @@ use crate::plan::{Incident, Plan, Service};
 pub(crate) const NEWEST: u32 = 3;
 /// Start of a command at which the application fails.
 pub(crate) const POISON: &[u8; 4] = b"\0BAD";
-/// Start of a command that one member answers and stores in its own way.
+/// Start of a command that has a different answer and effect at one member.
 pub(crate) const STRAY: &[u8; 4] = b"\0ODD";
 
-/// The last decree at which the mistake counts, once all members have the same state again. An old checkpoint may still have its mark.
+/// Ends a stray command's difference: after this decree, digests ignore `has_strayed`, which an old checkpoint may still have. It is set
+/// once all members have the same state again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mended(Arc<AtomicU64>);
 
@@ -33,23 +34,23 @@ impl Mended {
     }
 }
 
-/// What a bad build gets wrong. All but one of these spoil the state, which only its digest shows.
+/// What a bad build gets wrong. All flaws but `SavesWhatNobodyLoads` spoil the state, which only the digest shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     Saves,
     SavesWhatNobodyLoads,
     Loads,
-    /// It gives the commands from before its release another meaning.
+    /// The build misinterprets the commands from before its release.
     Replays,
-    /// It gets some new commands wrong. Only a sound majority can tell, so one member gets it.
+    /// The build applies some new commands wrongly. Only a sound majority can detect that, so only one member gets this build.
     Applies,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Build {
-    /// With the last decree before its release.
+    /// The flaw, and the last decree before the release of the build.
     pub(crate) flaw: Option<(Flaw, Decree)>,
-    /// Each version computes the digest in its own way, and its operator says so.
+    /// Each version computes the digest in its own way, and the service's settings declare that.
     pub(crate) changes_digest: bool,
     pub(crate) objects: Objects,
     pub(crate) version: u32,
@@ -79,7 +80,7 @@ impl Build {
         self.flaw.is_some_and(|(own, _)| own == flaw)
     }
 
-    /// Whether a member that ends with this message may do so for its program.
+    /// Whether this build explains why a member ends with the message `why`.
     pub(crate) fn may_end_with(&self, why: &str) -> bool {
         (self.fails_at_poison && why.starts_with("poison")) || why.starts_with("the set has version")
     }
@@ -91,7 +92,7 @@ pub(super) fn needs(payload: &[u8]) -> u32 {
     if payload.starts_with(b"request ") && rest <= NEWEST { rest } else { 0 }
 }
 
-/// The same command for every version.
+/// Pads a command until it needs no particular version.
 pub(crate) fn without_version(mut payload: Vec<u8>) -> Vec<u8> {
     while needs(&payload) > 0 {
         payload.push(b'x');

@@ -34,7 +34,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// What a decree has done at one member.
 #[derive(Debug, Default)]
 pub(crate) struct Executed {
-    /// Those that the callers may get, in the order of the requests. All of them, unless there is an error.
+    /// The outcomes that the callers may get, in the order of the requests. Only an error leaves some out.
     pub(crate) outcomes: Vec<Done<Vec<u8>>>,
     pub(crate) wants_checkpoint: bool,
     /// The application has failed, and the member must end.
@@ -129,7 +129,7 @@ impl Service {
         Service { core: Core::new(model, None, 0), timer: Mutex::default(), shared: Arc::default() }
     }
 
-    /// The service of the node that shares this with it.
+    /// Attaches the service to the state that it shares with its node.
     pub(crate) fn within(self, shared: &Arc<ServiceState>) -> Service {
         Service { shared: Arc::clone(shared), ..self }
     }
@@ -214,7 +214,7 @@ impl Service {
         self.core.state().decree()
     }
 
-    /// Whether the state bears the mark of a command that was not deterministic.
+    /// Whether a non-deterministic command has changed the state.
     pub(crate) fn has_strayed(&self) -> bool {
         self.core.state().application().data.has_strayed
     }
@@ -223,14 +223,15 @@ impl Service {
         self.core.state().application().data.is_spoiled
     }
 
-    /// Covers the application, the time, the rules and the clients, but not those marks. An empty service has that of an empty `App`.
+    /// A digest of the application, the time, the rules and the clients, without `has_strayed` and `is_spoiled`. An empty
+    /// service has the digest of an empty `App`.
     pub(crate) fn digest(&self) -> [u64; 4] {
         let state = self.core.state();
         digest(&state.application().data, state.time(), state.rules(), &self.core.clients())
     }
 }
 
-/// The digest of the service that has saved these bytes. `None` when any of them is wrong.
+/// The digest of the service that has saved these bytes. `None` if the bytes are damaged, or the state is spoiled.
 pub(crate) fn digest_of_saved(from: &mut dyn Read) -> Option<[u64; 4]> {
     let (rules, clients, time) = load_head(from).ok()?;
     Some(digest(&Data::load(from).ok().filter(|data| !data.is_spoiled)?, time, &rules, &clients))

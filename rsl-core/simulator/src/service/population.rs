@@ -1,6 +1,6 @@
 //! The clients of a service. They turn payloads into requests by the rules of the core, and check what becomes of them.
 //!
-//! A repeat has the id of the first request and a payload of its own, because the history knows a request by its bytes.
+//! A repeat has the id of the first request but a different payload, because the history identifies a request by its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::rng::Rng;
 
 const CLIENTS: usize = 5;
 pub(super) const KEYS: u64 = 16;
-/// The slowest wall clock at the beginning of a run, and the most that another one is ahead, in microseconds.
+/// The slowest wall clock at the beginning of a run, and the most that another clock is ahead of it, in microseconds.
 const EPOCH: u64 = 1_800_000_000_000_000;
 const MAX_SKEW: u64 = 2_000_000;
-/// The error of a wrong clock.
+/// How far a wrong clock is off, in microseconds.
 pub(crate) const YEAR: u64 = 365 * 86_400_000_000;
-/// A request may be this far ahead of the true time. Reports on clocks are carried forward by monotonic ones that run fast.
+/// How far the time of a request may be ahead of the true time. Members extrapolate clock reports with clocks that may run fast.
 const MAX_AHEAD: u64 = 60_000_000;
 
 /// Whether the library has made this request by itself.
@@ -54,7 +54,7 @@ pub(crate) struct Submission<'a> {
     /// What [`Population::admit`] has returned.
     pub(crate) time: Option<Time>,
     pub(crate) now: Instant,
-    /// The node with what its own clock shows, if the service has one around it.
+    /// The node and the reading of its monotonic clock. `None` if the service runs without a node.
     pub(crate) member: Option<(usize, Instant)>,
     pub(crate) payload: &'a [u8],
 }
@@ -66,7 +66,7 @@ struct Forwarded {
     retries: Retries,
     begun: Instant,
     applied: Option<Position>,
-    /// Its caller was told that it is never executed.
+    /// The caller was told that the write is never executed.
     is_denied: bool,
 }
 
@@ -86,12 +86,12 @@ pub(crate) struct Population {
     /// The number of each client's newest request.
     numbers: [u64; CLIENTS],
     skews: BTreeMap<usize, u64>,
-    /// The node whose clock may be wrong, whether that is ahead, and until when.
+    /// The node whose clock may be wrong. `wrong_clock` says whether that clock is ahead, and until when it is wrong.
     pub(crate) bad_clock: Option<usize>,
     wrong_clock: (bool, Instant),
     /// Where the mistake of an incident is in the log.
     pub(crate) planted: BTreeSet<Position>,
-    /// The decrees whose digests are in the log, each with the decree of that entry.
+    /// The decrees whose agreed digests are in the log, each with the decree of the entry that holds the digest.
     pub(crate) agreed: BTreeMap<Decree, Decree>,
     forwarded: Vec<Forwarded>,
     /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
@@ -122,7 +122,7 @@ impl Population {
         }
     }
 
-    /// Reads the wall clock of a node. At times it is set, forward or back.
+    /// Reads the wall clock of a node. Now and then the clock first jumps forward or back.
     pub(crate) fn wall_time(&mut self, node: usize, now: Instant) -> Time {
         if self.rng.chance(10) {
             self.skews.remove(&node);
@@ -130,7 +130,7 @@ impl Population {
         self.clock(node, now)
     }
 
-    /// The same without setting it.
+    /// Reads the wall clock of a node, without a jump.
     pub(crate) fn clock(&mut self, node: usize, now: Instant) -> Time {
         let right = EPOCH + now.0 + *self.skews.entry(node).or_insert_with(|| self.rng.below(MAX_SKEW));
         match self.wrong_clock {
@@ -145,8 +145,8 @@ impl Population {
         self.wrong_clock = (ahead, until);
     }
 
-    /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. One that comes too early
-    /// for its version is replaced. Returns the time for its request, or `None` if the client has to wait.
+    /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. A command that needs a later
+    /// version of the set is replaced. Returns the time for the request, or `None` if the client has to wait.
     pub(crate) fn admit(
         &mut self,
         service: &Service,
@@ -170,7 +170,7 @@ impl Population {
         }
     }
 
-    /// Half of the writes are numbered. A client mostly repeats its request until that is applied, and sometimes afterwards.
+    /// Numbers half of the writes. A client mostly repeats its request until it is applied, and sometimes afterwards.
     fn choose_id(&mut self) -> Option<RequestId> {
         let client = self.rng.index(2 * CLIENTS);
         let number = self.numbers.get_mut(client)?;
@@ -180,7 +180,7 @@ impl Population {
         Some(RequestId { number: *number - u64::from(is_delayed), ..last })
     }
 
-    /// Some writes have an idempotency key, if the core admits one. The keys are few, so that each comes again before and after its end.
+    /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before and after it expires.
     fn choose_key(&mut self, at: Submission<'_>) -> Option<(Kind, Option<Time>)> {
         let (node, local) = at.member.filter(|_| self.rng.chance(300))?;
         let (core, shared) = (&at.service.core, &at.service.shared);
@@ -200,7 +200,7 @@ impl Population {
         with_payload(&head, at.payload)
     }
 
-    /// The request of `write` or `write_once`. If the member keeps a numbered one out of the log, a plain one takes its place.
+    /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one takes its place.
     pub(crate) fn write(&mut self, at: Submission<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
         let (core, numbered) = (&at.service.core, (id, fingerprint(at.payload)));
@@ -239,7 +239,7 @@ impl Population {
         request
     }
 
-    /// The request with this token is aborted. Returns the time limit of a [`retry`](Self::retry), if the core wants one.
+    /// Handles the abort of the request with this token. Returns the time limit of a [`retry`](Self::retry), if the core wants one.
     pub(crate) fn failed(
         &mut self,
         token: u64,
@@ -261,7 +261,7 @@ impl Population {
         self.attempt(self.by_token[&failed], token, payload)
     }
 
-    /// Checks an execution. It has to see those of all members, replays included.
+    /// Checks the execution of a vote. Call it for every execution at every member, replays included.
     pub(crate) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         self.audit.executed(vote, executed)?;
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(&executed.outcomes) {

@@ -1,4 +1,4 @@
-//! The database of an application on disk. It keeps no more than the contract demands.
+//! The database of an application with a state on disk. It is no more durable than the contract demands.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +17,7 @@ struct Transaction {
     notes: BTreeMap<u32, Vec<u8>>,
 }
 
-/// Its numbers are the writes that still succeed.
+/// A planned failure of the store. The numbers say how many more writes succeed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Fuse {
     #[default]
@@ -49,7 +49,7 @@ impl Database {
 pub(crate) struct Store(Arc<Mutex<Database>>);
 
 impl Store {
-    /// The writes from the application's `load` on: its three transactions, the notes, and their flush.
+    /// The number of writes in a load: the application's three transactions, the notes, and their flush.
     pub(crate) const LOAD_WRITES: u64 = 5;
 
     /// Loses any number of the newest transactions that were not synced, and restarts.
@@ -61,7 +61,7 @@ impl Store {
         database.flush();
     }
 
-    /// The process has ended, and the machine keeps its cache. A fuse that has not blown stays.
+    /// Restarts the process without losing unsynced transactions. A failed store works again, and a planned failure stays planned.
     pub(crate) fn restart(&self) {
         if self.has_died() {
             lock(&self.0).fuse = Fuse::Off;
@@ -79,7 +79,7 @@ impl Store {
         Store(Arc::new(Mutex::new(Database { fuse: Fuse::Off, ..lock(&self.0).clone() })))
     }
 
-    /// So many writes succeed. The next one fails, and so does every operation from then until the restart.
+    /// Lets this many writes succeed. The next write fails, and so does every operation from then until the restart.
     pub(crate) fn die_after(&self, writes: u64) {
         self.set_fuse(Fuse::Burning(writes));
     }
@@ -89,7 +89,7 @@ impl Store {
         self.set_fuse(Fuse::AwaitsLoad(writes));
     }
 
-    /// Removes a fuse that has not blown.
+    /// Cancels a planned failure that has not happened yet.
     pub(crate) fn defuse(&self) {
         self.set_fuse(Fuse::Off);
     }
