@@ -8,7 +8,7 @@ const FNV_OFFSET: u64 = 14_695_981_039_346_656_037;
 const FNV_PRIME: u64 = 1_099_511_628_211;
 const MAGIC: &[u8; 8] = b"RSLORCL1";
 /// How many bytes of the newest request the state keeps.
-const LAST: usize = 4096;
+const MAX_KEPT_BYTES: usize = 4096;
 /// Start of a request that asks for a checkpoint.
 pub(super) const SAVE: &[u8; 4] = b"\0SAV";
 /// Start of a request that sets the padding of checkpoints.
@@ -43,7 +43,7 @@ impl App {
         }
         self.count += 1;
         self.last_seq = decree.0;
-        self.last = request[..request.len().min(LAST)].to_vec();
+        self.last = request[..request.len().min(MAX_KEPT_BYTES)].to_vec();
         if let Some(pad) = request.strip_prefix(PAD).and_then(|rest| rest.first_chunk::<8>()) {
             self.pad = u64::from_le_bytes(*pad);
         }

@@ -56,7 +56,7 @@ use slips::Snapshot;
 use transfers::Fetch;
 
 /// The pause between two rounds of checks, and between two attempts to reach an absent peer.
-const LOOK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 enum Event {
     Step(Step),
@@ -138,8 +138,8 @@ impl<'a> Driver<'a> {
         for (at, step) in scenario.incidents.iter().flat_map(|incident| &incident.steps) {
             self.after(*at, Event::Step(step.clone()));
         }
-        self.after(LOOK, Event::Look);
-        self.after(LOOK, Event::Client);
+        self.after(CHECK_INTERVAL, Event::Look);
+        self.after(CHECK_INTERVAL, Event::Client);
         while self.phase != Phase::Done
             && let Some(((at, _), event)) = self.events.pop_first()
         {
@@ -160,7 +160,7 @@ impl<'a> Driver<'a> {
                     self.keep_account();
                     self.compare_members()?;
                     self.advance()?;
-                    self.after(LOOK, Event::Look);
+                    self.after(CHECK_INTERVAL, Event::Look);
                 }
             }
         }

@@ -13,7 +13,7 @@ use super::written::Written;
 use rsl_core_protocol::types::Instant;
 
 /// The longest time until a replica connects again to a member that was down.
-const RECONNECT: Duration = Duration::from_millis(250);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 impl World<'_> {
     pub(super) fn start(&mut self, node: usize) -> Check {
@@ -111,7 +111,7 @@ impl World<'_> {
                 self.watch_alarm(end);
                 self.wake(end, self.now);
                 for other in (0..self.nodes.len()).filter(|other| *other != node) {
-                    let pause = self.rng.between(Duration::ZERO, RECONNECT);
+                    let pause = self.rng.between(Duration::ZERO, MAX_RECONNECT_DELAY);
                     self.end(other)
                         .into_iter()
                         .for_each(|other| self.after(pause, Event::Greet(other, node)));

@@ -15,7 +15,7 @@ use rsl_core_protocol::engine::{Command, Event as EngineEvent, ReadToken, Reques
 use rsl_core_protocol::types::Decree;
 
 /// A client that is told to try again does so after this time.
-const RETRY: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The call by which a client submits a payload to a service on the core of `Replicated`.
 #[derive(Clone, Copy)]
@@ -174,7 +174,7 @@ impl World<'_> {
             return Ok(());
         }
         if let Some(left) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
-            self.after(RETRY, Event::Retry(end, token, left));
+            self.after(RETRY_DELAY, Event::Retry(end, token, left));
         }
         self.checker.aborted(end.node, token)
     }

@@ -11,7 +11,7 @@ use rsl_core_protocol::engine::{Event as EngineEvent, Role};
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// The longest time between two reports of an idle member with a slow clock, in microseconds.
-const REPORTS: u64 = 13_000_000;
+const MAX_REPORT_GAP_MICROS: u64 = 13_000_000;
 
 /// The task that one member has to complete, and its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,11 @@ impl World<'_> {
                 let mut peers =
                     peers.filter(|peer| !self.is_legacy(*peer) && self.nodes[*peer].process.is_some());
                 peers.all(|peer| {
-                    self.has_reported(examination.node, peer, Instant(self.now.0.saturating_sub(REPORTS)))
+                    self.has_reported(
+                        examination.node,
+                        peer,
+                        Instant(self.now.0.saturating_sub(MAX_REPORT_GAP_MICROS)),
+                    )
                 })
             }
             Task::Read => {
@@ -140,7 +144,8 @@ impl World<'_> {
         let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
         let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
         // Secondaries notice a dead connection between them only at the next report [V7-43].
-        let bound = bound + Duration::from_micros(if task == Task::Report { REPORTS } else { 0 });
+        let bound =
+            bound + Duration::from_micros(if task == Task::Report { MAX_REPORT_GAP_MICROS } else { 0 });
         // On a slow link, the requests that have piled up may make many long votes.
         let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
         let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);

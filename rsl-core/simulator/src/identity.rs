@@ -14,7 +14,7 @@ use rsl_core_protocol::types::SetId;
 use rsl_core_storage::read_identity;
 
 /// The pause between two attempts to connect to a member that has announced itself.
-pub(super) const CALL_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const REDIAL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl World<'_> {
     /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another one.
@@ -32,7 +32,7 @@ impl World<'_> {
         let calls =
             |process: &&mut Process| process.identity.is_some() && process.peers.contains(&member(node));
         if self.process(end).filter(calls).is_some() && !self.connect(end, node) {
-            self.after(CALL_PAUSE, Event::Greet(end, node));
+            self.after(REDIAL_INTERVAL, Event::Greet(end, node));
         }
     }
 

@@ -9,7 +9,7 @@ use super::checker::Violation;
 use super::disk::Crash;
 use super::plan::{Incident, member};
 use super::process::{DIRECTORY, Process};
-use super::service::{Mended, NEWEST, POISON, STRAY, YEAR, with_payload};
+use super::service::{Mended, NEWEST_VERSION, POISON, STRAY, YEAR, with_payload};
 use super::world::{Check, Event, World};
 use rsl_core_node::replicated::{Kind, Position, Time};
 use rsl_core_node::{Grouping, Order};
@@ -19,11 +19,11 @@ use rsl_core_storage::tools::order_skip;
 use rsl_core_storage::{Disk, read_execution, read_repairs};
 
 /// The pause between two steps of the operator.
-const LOOK: Duration = Duration::from_millis(700);
+const OPERATOR_INTERVAL: Duration = Duration::from_millis(700);
 /// How long the operator waits for a step to take effect, such as for all members to fail at a poison command.
-const PATIENCE: Duration = Duration::from_secs(20);
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(20);
 /// An incident must be over this long after the safety phase, plus the time limit of the liveness phase.
-const LIMIT: Duration = Duration::from_secs(600);
+const INCIDENT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The progress of the plan's incident.
 #[derive(Debug, Default)]
@@ -75,7 +75,7 @@ impl World<'_> {
     pub(super) fn upgrade_service(&mut self, node: usize) {
         if self.plan.service.has_versions && self.rng.chance(400) {
             let build = &mut self.nodes[node].build;
-            build.version = NEWEST.min(build.version + 1);
+            build.version = NEWEST_VERSION.min(build.version + 1);
         }
     }
 
@@ -87,7 +87,7 @@ impl World<'_> {
             if self.checker.history.configurations().count() <= 1 && node < self.plan.initial {
                 return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
             }
-            self.nodes[node].build.version = NEWEST;
+            self.nodes[node].build.version = NEWEST_VERSION;
         }
         Ok(())
     }
@@ -145,7 +145,7 @@ impl World<'_> {
 
     pub(super) fn attend_incident(&mut self) -> Check {
         let Some(incident) = self.plan.service.incident else { return Ok(()) };
-        if self.now > Instant(0) + self.plan.safety + LIMIT + self.plan.patience() {
+        if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT + self.plan.patience() {
             let says = self
                 .members()
                 .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));
@@ -172,14 +172,14 @@ impl World<'_> {
         };
         self.course.is_open = !is_over;
         if !is_over {
-            self.after(LOOK, Event::Incident);
+            self.after(OPERATOR_INTERVAL, Event::Incident);
         }
         Ok(())
     }
 
     /// Submits the request with the mistake once. Returns true if that request was lost, which ends the incident.
     fn plant(&mut self, start: &[u8]) -> bool {
-        if self.course.submitted_at.is_some_and(|at| self.now.since(at) < 3 * PATIENCE) {
+        if self.course.submitted_at.is_some_and(|at| self.now.since(at) < 3 * OPERATOR_TIMEOUT) {
             // The request may still be queued at the primary.
             self.course.proposed = self.checker.history.last_proposed();
         } else if self.course.submitted_at.is_some() {
@@ -228,7 +228,7 @@ impl World<'_> {
         } else if are_ahead[end.node] == Some(true) {
             self.order(end.node, Order::ResetTime);
         }
-        self.course.submitted_at.is_some_and(|at| self.now.since(at) > PATIENCE)
+        self.course.submitted_at.is_some_and(|at| self.now.since(at) > OPERATOR_TIMEOUT)
             && are_ahead.iter().all(|ahead| *ahead == Some(false))
     }
 
@@ -346,10 +346,10 @@ impl World<'_> {
             self.absent.clear();
             std::mem::take(&mut self.course.left_out)
                 .into_iter()
-                .for_each(|node| self.after(LOOK, Event::Start(node)));
+                .for_each(|node| self.after(OPERATOR_INTERVAL, Event::Start(node)));
         }
         // Each run of the tool stops a member, and an election has to fit between two runs.
-        let patience = PATIENCE.max(self.plan.slowest_delay() * 6);
+        let patience = OPERATOR_TIMEOUT.max(self.plan.slowest_delay() * 6);
         let is_late = self.now.since(self.course.since) > patience;
         if is_late && !is_agreed && self.course.left_out.is_empty() {
             self.course.since = self.now;
@@ -361,7 +361,11 @@ impl World<'_> {
             let is_majority = self.has_majority(has_ended);
             self.course.left_out = members.filter(|node| is_majority && !has_ended(*node)).collect();
             self.absent.clone_from(&self.course.left_out);
-            self.course.left_out.clone().into_iter().for_each(|node| self.crash(node, Crash::Kill, LOOK));
+            self.course
+                .left_out
+                .clone()
+                .into_iter()
+                .for_each(|node| self.crash(node, Crash::Kill, OPERATOR_INTERVAL));
         }
         let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
         for (node, _) in ended {

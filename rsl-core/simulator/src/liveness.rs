@@ -12,7 +12,7 @@ use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::Decree;
 
 /// Requests that must be acknowledged after the cluster was healed.
-const PROBES: u64 = 3;
+const REQUIRED_ANSWERS: u64 = 3;
 
 impl World<'_> {
     /// Ends all faults, and begins the liveness phase.
@@ -62,7 +62,7 @@ impl World<'_> {
 
     pub(super) fn demand_progress(&mut self) {
         let until = self.now + self.plan.patience();
-        self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + PROBES };
+        self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + REQUIRED_ANSWERS };
     }
 
     /// As many members as the set can spare lose their power, and stay down until the others have acknowledged a request.

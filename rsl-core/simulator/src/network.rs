@@ -14,10 +14,10 @@ use rsl_core_protocol::wire::PacketDecoder;
 const PACKET_LIMIT: u64 = 100 << 20;
 
 /// The largest packet that passes a link with [`Stop::Large`].
-const SMALL_PACKET: usize = 1400;
+const MAX_SMALL_PACKET: usize = 1400;
 
 /// The longest delay of a duplicate that arrives out of order.
-const LATEST_ECHO: Duration = Duration::from_secs(30);
+const MAX_ECHO_DELAY: Duration = Duration::from_secs(30);
 
 /// One run of a replica, from its start to its stop. Connections end at runs, not at nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,7 +125,7 @@ impl Network {
     fn blocked(&self, from: usize, to: usize, now: Instant, len: usize) -> Option<&Block> {
         self.blocks(from, to, now).find(|block| match block.stop {
             Stop::Lose | Stop::Hold => true,
-            Stop::Large => len > SMALL_PACKET,
+            Stop::Large => len > MAX_SMALL_PACKET,
             Stop::Transfers => false,
         })
     }
@@ -270,7 +270,7 @@ impl Network {
         let mut deliveries = Vec::new();
         if weather.echoed > 0 && rng.chance(weather.echoed) {
             let echo = Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: true };
-            deliveries.push((starts + weather.delay + rng.any_scale(LATEST_ECHO), echo));
+            deliveries.push((starts + weather.delay + rng.any_scale(MAX_ECHO_DELAY), echo));
         }
         let bytes = if rng.chance(weather.damaged) { damage(rng, &bytes) } else { bytes };
         let copies = if rng.chance(weather.doubled) { 2 } else { 1 };

@@ -19,7 +19,7 @@ use rsl_core_protocol::wire::admin::Answer;
 use rsl_core_storage::tools::choose_survivor;
 
 /// The number of the first node of a new set. It is above those of all old nodes.
-const FIRST: usize = 100;
+const FIRST_NEW_NODE: usize = 100;
 
 /// What the directories of a new set were made from.
 pub(super) struct Source {
@@ -39,7 +39,8 @@ impl World<'_> {
     /// Makes a set of `size` members from the nodes in `left`, and runs it.
     pub(super) fn make_new_set(&mut self, left: &[usize], size: usize, tool: Tool) -> Check {
         let left = if tool == Tool::Convert { &left[..left.len().min(1)] } else { left };
-        let (mut station, members) = (Workstation::new(self.rng.bits()), member_set(FIRST..FIRST + size));
+        let (mut station, members) =
+            (Workstation::new(self.rng.bits()), member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size));
         let made = match tool {
             Tool::Restore => {
                 // The logs of one node may not reach back to the backup of another, so the operator tries a few.
@@ -73,7 +74,7 @@ impl World<'_> {
             format!("{tool:?} makes a new set, which must have {proved}")
         });
         let mut set = Vec::new();
-        for node in FIRST..FIRST + size {
+        for node in FIRST_NEW_NODE..FIRST_NEW_NODE + size {
             let Some(member) = self.start_new_member(&mut station, node, &members, source)? else {
                 return Ok(());
             };

@@ -19,10 +19,10 @@ use rsl_core_protocol::wire::{Announcement, Message, Named, StatusResponse};
 use rsl_core_storage::tools::vouch;
 
 /// A question to an added member uses this connection number plus the index of its change.
-const QUESTIONS: u64 = 1 << 62;
+const FIRST_QUESTION_CONNECTION: u64 = 1 << 62;
 /// How long a change waits for its introductions, and how often it checks for them.
-const PATIENCE: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(5);
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A change of members that the operator has asked a primary for.
 #[derive(Debug)]
@@ -127,7 +127,7 @@ impl World<'_> {
     fn ask_member(&mut self, index: usize, primary: End, node: usize, message: Message) {
         let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
         if let Some(end) = self.end(node).filter(|_| is_asked) {
-            let connection = ConnectionId(QUESTIONS + index as u64);
+            let connection = ConnectionId(FIRST_QUESTION_CONNECTION + index as u64);
             let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };
             self.give(end, EngineEvent::Message { from, message });
         }
@@ -167,7 +167,8 @@ impl World<'_> {
         message: &Message,
         announcement: Option<Announcement>,
     ) -> bool {
-        let Some(index) = connection.checked_sub(QUESTIONS).and_then(|index| usize::try_from(index).ok())
+        let Some(index) =
+            connection.checked_sub(FIRST_QUESTION_CONNECTION).and_then(|index| usize::try_from(index).ok())
         else {
             return false;
         };
@@ -195,7 +196,7 @@ impl World<'_> {
             let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer(*node))).collect();
             if self.review(index, probes.clone()) {
                 self.changes[index].reviewed = Some((probes, self.now));
-                self.after(LOOK, Event::Change(index));
+                self.after(POLL_INTERVAL, Event::Change(index));
             }
             return Ok(());
         };
@@ -206,12 +207,17 @@ impl World<'_> {
             return if may_submit { self.submit_change(index) } else { Ok(()) };
         }
         let found = self.process(primary).map_or(Some(Vec::new()), |process| process.node.introductions());
-        let Some(introductions) = found.or_else(|| (self.now.since(since) >= PATIENCE).then(Vec::new)) else {
-            self.after(LOOK, Event::Change(index));
+        let Some(introductions) =
+            found.or_else(|| (self.now.since(since) >= INTRODUCTION_TIMEOUT).then(Vec::new))
+        else {
+            self.after(POLL_INTERVAL, Event::Change(index));
             return Ok(());
         };
-        let pause =
-            if introductions.is_empty() { Duration::ZERO } else { self.rng.any_scale(PATIENCE) + LOOK };
+        let pause = if introductions.is_empty() {
+            Duration::ZERO
+        } else {
+            self.rng.any_scale(INTRODUCTION_TIMEOUT) + POLL_INTERVAL
+        };
         for (node, message) in
             introductions.into_iter().filter_map(|(id, message)| Some((node_of(id)?, message)))
         {

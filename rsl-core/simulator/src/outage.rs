@@ -10,15 +10,15 @@ use rsl_core_protocol::engine::{Command, Consensus as _, Wait};
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// The duration of a fault that must outlast its outage.
-const FOR_GOOD: Duration = Duration::from_secs(36_000);
+const LASTING_FAULT_DURATION: Duration = Duration::from_secs(36_000);
 /// An outage lasts at least this many election delays and answers, because a broken member may disturb the majority repeatedly.
-const DELAYS: u32 = 8;
-const ANSWERS: u32 = 5;
+const MIN_ELECTION_DELAYS: u32 = 8;
+const MIN_ANSWERS: u32 = 5;
 /// Up to this many outages follow each other, so that a back-off can build up.
-const MOST_FAULTS: u64 = 4;
+const MAX_OUTAGES: u64 = 4;
 /// The longest time to start a member that is down, and the longest time for a small copy with the restart or load after it.
-const START: Duration = Duration::from_secs(1);
-const COPY: Duration = Duration::from_secs(2);
+const MAX_START_TIME: Duration = Duration::from_secs(1);
+const MAX_COPY_TIME: Duration = Duration::from_secs(2);
 
 /// One outage, or the time after its repair. No pause between two answers may exceed [`World::time_bound`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl World<'_> {
     }
 
     pub(super) fn begin_outages(&mut self) {
-        let faults = if self.plan.loses_minority { self.rng.below(MOST_FAULTS) } else { 0 };
+        let faults = if self.plan.loses_minority { self.rng.below(MAX_OUTAGES) } else { 0 };
         self.begin_outage(faults);
     }
 
@@ -68,19 +68,20 @@ impl World<'_> {
             }
         }
         let is_down = |node: usize| self.nodes[node].process.is_none() && !self.outside.contains(&node);
-        let starts = if (0..self.nodes.len()).any(is_down) { START } else { Duration::ZERO };
+        let starts = if (0..self.nodes.len()).any(is_down) { MAX_START_TIME } else { Duration::ZERO };
         let begins = self.calm_at(|node| !self.outside.contains(&node)).max(self.now + starts);
         for node in self.outside.clone() {
             self.counts.absent += 1;
             self.break_for_good(node);
         }
-        let delays = if self.outside.is_empty() { 0 } else { DELAYS };
+        let delays = if self.outside.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
         let until = begins + self.plan.settings.election_delay * delays;
-        self.phase = Phase::Outage(Outage { faults, answers: ANSWERS, until, since: begins, before: None });
+        self.phase =
+            Phase::Outage(Outage { faults, answers: MIN_ANSWERS, until, since: begins, before: None });
     }
 
     fn break_for_good(&mut self, node: usize) {
-        let (until, kind) = (self.now + FOR_GOOD, self.rng.below(9));
+        let (until, kind) = (self.now + LASTING_FAULT_DURATION, self.rng.below(9));
         let conditions = &mut self.nodes[node].conditions;
         let what = match kind {
             0 => {
@@ -90,7 +91,7 @@ impl World<'_> {
                 "is down"
             }
             1 => {
-                self.freeze(node, FOR_GOOD);
+                self.freeze(node, LASTING_FAULT_DURATION);
                 "is frozen"
             }
             2 | 3 => {
@@ -153,7 +154,7 @@ impl World<'_> {
     pub(super) fn time_bound(&self, copies: u64) -> Duration {
         let plan = &self.plan;
         let copies = u32::try_from(copies.min(4)).unwrap_or(0);
-        let bytes = plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * copies;
+        let bytes = plan.long_packet_takes * 4 + (MAX_COPY_TIME + plan.copy_takes) * copies;
         // A sound source whose connection has died costs two timeouts: the learner avoids it for a second one, even if needed [XFER-53].
         let cost = |(source, timeout): (&usize, &Duration)| {
             *timeout * if self.outside.contains(source) { 1 } else { 2 }
@@ -226,9 +227,9 @@ impl World<'_> {
         self.absent.clear();
         for node in std::mem::take(&mut self.outside) {
             self.nodes[node].conditions = Conditions::default();
-            self.thaw(node, self.now + FOR_GOOD / 2);
+            self.thaw(node, self.now + LASTING_FAULT_DURATION / 2);
             self.lift(node);
-            self.after(START, Event::Start(node));
+            self.after(MAX_START_TIME, Event::Start(node));
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) const LEARN_PORT: u16 = 20001;
 /// A packet of at least this size counts as long, and takes [`Plan::long_packet_takes`] to arrive.
 pub(super) const LONG_PACKET: usize = 30_000;
 /// How long a healed cluster without legacy members may take for each goal of the liveness phase.
-const LIVENESS: Duration = Duration::from_secs(120);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How much is simulated for a seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -310,10 +310,10 @@ impl Plan {
     pub(super) fn patience(&self) -> Duration {
         if self.models.contains(&true) {
             // A legacy candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
-            LIVENESS + self.slowest_delay() * 45
+            LIVENESS_TIMEOUT + self.slowest_delay() * 45
         } else {
             // An election may need several long packets in a row.
-            LIVENESS + (self.copy_takes + self.long_packet_takes) * 10
+            LIVENESS_TIMEOUT + (self.copy_takes + self.long_packet_takes) * 10
         }
     }
 

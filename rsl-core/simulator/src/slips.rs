@@ -8,14 +8,14 @@ use super::disk::{Crash, Loss, SimDisk};
 use super::plan::{member, node};
 use super::process::DIRECTORY;
 use super::soundness::Standing;
-use super::tools::{NEW, NoSet, Workstation};
+use super::tools::{NEW_SET_DIRECTORY, NoSet, Workstation};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_storage::{Disk as _, Listing, read_lineage, read_record};
 
 /// A replica must notice deleted files by its first turn after this much time.
-const NOTICES: Duration = Duration::from_secs(4);
+const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The operator's mistakes with the directory of one node.
 #[derive(Debug, Default)]
@@ -136,7 +136,7 @@ impl World<'_> {
         let down = self.rng.millis(10, 500);
         self.crash(own, Crash::Kill, down);
         self.wipe(own);
-        let made = Path::new(NEW).join(member(own).to_string());
+        let made = Path::new(NEW_SET_DIRECTORY).join(member(own).to_string());
         self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
         (self.nodes[own].slips.restored, self.nodes[own].slips.was_restored) = (Some(decree), true);
         self.after(lasts, Event::PutBack(own));
@@ -183,7 +183,7 @@ impl World<'_> {
         }
         let _ = known.disk.sync_dir(Path::new(DIRECTORY));
         (self.nodes[node].slips.deleted, self.nodes[node].has_suffered) = (Some(false), true);
-        self.nodes[node].slips.looks_at = self.now + NOTICES;
+        self.nodes[node].slips.looks_at = self.now + DELETION_NOTICE_TIMEOUT;
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }
 
@@ -226,7 +226,7 @@ impl World<'_> {
         // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the deadline.
         let stands_until =
             process.frozen_until.max(known.conditions.slow_disk).max(known.conditions.hung_disk);
-        known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + NOTICES);
+        known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + DELETION_NOTICE_TIMEOUT);
         if known.slips.deleted == Some(false) && self.now > known.slips.looks_at {
             if !has_new_files(&known.disk) {
                 return Err(Violation::new(

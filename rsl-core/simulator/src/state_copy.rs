@@ -7,7 +7,7 @@ use super::network::End;
 use super::plan::node_at;
 use super::process::Work;
 use super::service::Store;
-use super::transfer::GOES_SILENT;
+use super::transfer::STALLS_PER_MILLE;
 use super::world::{Check, Event, World};
 use rsl_core_node::files::Watch;
 use rsl_core_node::{Attempts, CopyPosition, CopyStep, Recipient, SPARES_PRIMARY};
@@ -15,9 +15,9 @@ use rsl_core_protocol::types::Instant;
 use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, MAX_ANSWER, size};
 
 /// How often a copy checks its attempts, or whether the log has caught up with the copied state.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The progress that a transfer reports at each poll. The real bytes all arrive at the end.
-const FLOW: usize = 1 << 20;
+const BYTES_PER_POLL: usize = 1 << 20;
 
 /// The progress of one state copy.
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl World<'_> {
         if let Some(process) = self.process(end) {
             process.work = Some(Work::Copy(copy));
         }
-        self.after(LOOK, Event::Worked(end));
+        self.after(POLL_INTERVAL, Event::Worked(end));
         Ok(())
     }
 
@@ -107,8 +107,8 @@ impl World<'_> {
         let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
         let sources = || process.node.state_sources(links).into_iter().map(node_at).collect();
         let Some((source, watch)) = attempts.look(process.clock.shows(now), sources) else { return };
-        let fault = (!self.is_healed() && self.rng.chance(2 * GOES_SILENT)).then(|| {
-            let after = self.rng.pick(&[Duration::ZERO, LOOK * 2, LOOK * 5]);
+        let fault = (!self.is_healed() && self.rng.chance(2 * STALLS_PER_MILLE)).then(|| {
+            let after = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);
             (self.rng.pick(&[Fault::Silence, Fault::Hang]), now + after)
         });
         self.trace.note(now, &[42, end.node as u64, source as u64], || {
@@ -155,11 +155,12 @@ impl World<'_> {
                 }
                 _ => return Some(bytes),
             }
-            *sending = Some((bytes, self.rng.between(Duration::ZERO, LOOK * 8 + self.plan.copy_takes)));
+            *sending =
+                Some((bytes, self.rng.between(Duration::ZERO, POLL_INTERVAL * 8 + self.plan.copy_takes)));
             return None;
         };
-        watch.count(FLOW);
-        *left = left.saturating_sub(LOOK);
+        watch.count(BYTES_PER_POLL);
+        *left = left.saturating_sub(POLL_INTERVAL);
         sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
     }
 

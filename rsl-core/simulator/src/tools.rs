@@ -18,8 +18,8 @@ use rsl_core_storage::tools::{
 use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor, read_lineage};
 
 /// The working directory of the new members.
-pub(super) const NEW: &str = "new";
-pub(super) const BACKUP: &str = "backups/latest";
+pub(super) const NEW_SET_DIRECTORY: &str = "new";
+pub(super) const BACKUP_PATH: &str = "backups/latest";
 const EARLIER_BACKUP: &[u8] = b"an earlier backup";
 
 /// How a new set is made.
@@ -58,7 +58,7 @@ fn is_usable(state: &mut CheckpointReader) -> bool {
 }
 
 fn directory_of(node: &Node) -> PathBuf {
-    Path::new(NEW).join(node.id.to_string())
+    Path::new(NEW_SET_DIRECTORY).join(node.id.to_string())
 }
 
 /// The operator's machine.
@@ -70,7 +70,7 @@ pub(super) struct Workstation {
 
 impl Workstation {
     pub(super) fn new(seed: u64) -> Workstation {
-        let files = SimDisk::with_directory(Path::new(NEW));
+        let files = SimDisk::with_directory(Path::new(NEW_SET_DIRECTORY));
         Workstation { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
     }
 
@@ -146,7 +146,7 @@ impl Workstation {
             for path in made {
                 disk.rename(&path, &path.with_extension("discarded")).map_err(refused)?;
             }
-            let into = Path::new(NEW);
+            let into = Path::new(NEW_SET_DIRECTORY);
             let stage = &into.join(format!("recover-{}", rng.bits()));
             tools::create_directories(&**disk, stage).map_err(refused)?;
             let mut random = || Ok((u128::from(rng.bits()) + 1).to_le_bytes());
@@ -178,7 +178,7 @@ impl Workstation {
         (decree, number, members): (Decree, u32, MemberSet),
         state: &[u8],
     ) -> Result<Decree, NoSet> {
-        let path = Path::new(BACKUP);
+        let path = Path::new(BACKUP_PATH);
         tools::create_directories(&*self.disk, &path.with_file_name("")).map_err(violated)?;
         let file = BackupFile { disk: &self.disk, path, random: 0, protect: &|_, _| Ok(()) };
         file.write_state(decree, number, members, |into| into.write_all(state)).map_err(violated)
@@ -190,7 +190,7 @@ impl Workstation {
         sent: &[u8],
         write: impl Fn(BackupFile<'_>, &[u8]) -> std::io::Result<Decree>,
     ) -> Result<Decree, NoSet> {
-        let path = Path::new(BACKUP);
+        let path = Path::new(BACKUP_PATH);
         let attempt = |station: &mut Workstation, stream: &[u8]| {
             write(
                 BackupFile { disk: &station.disk, path, random: station.rng.bits(), protect: &|_, _| Ok(()) },
@@ -223,7 +223,7 @@ impl Workstation {
     }
 
     pub(super) fn restore(&mut self, nodes: &[Node]) -> Result<(), NoSet> {
-        let backup = Path::new(BACKUP);
+        let backup = Path::new(BACKUP_PATH);
         let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
         let members = tools::restored_members(&header, nodes.to_vec());
         nodes.iter().map(directory_of).try_for_each(|own| {
@@ -248,8 +248,8 @@ impl Workstation {
         for node in nodes {
             let own = &directory_of(node);
             self.run(|Workstation { files, disk, rng }| {
-                let point =
-                    RestorePoint::find(disk, Path::new(BACKUP), dir, until, timekeeping).map_err(refused)?;
+                let point = RestorePoint::find(disk, Path::new(BACKUP_PATH), dir, until, timekeeping)
+                    .map_err(refused)?;
                 if files.get(&own.join(FileName::Checkpoint(point.backup_decree()).to_string())).is_some() {
                     return Ok(());
                 }

@@ -21,13 +21,13 @@ use rsl_core_protocol::wire::Message;
 use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
 
 /// The id of a transfer that the application has asked for. The engine's own ids never get that high.
-const FOR_APPLICATION: FetchId = FetchId(u64::MAX);
+const APPLICATION_FETCH: FetchId = FetchId(u64::MAX);
 /// Longest record of a stream.
 pub(super) const RECORD_LIMIT: u64 = 100 << 20;
 /// How often a transfer checks whether a silent source answers again.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Per 1000 transfers before the healing, how many stall permanently at some point.
-pub(super) const GOES_SILENT: u64 = 60;
+pub(super) const STALLS_PER_MILLE: u64 = 60;
 
 /// A transfer a replica has asked for.
 #[derive(Debug)]
@@ -228,11 +228,11 @@ impl World<'_> {
         let (Some(process), Some(offered)) = (self.process(end), range) else { return Ok(()) };
         let sources = process.node.checkpoint_sources(links);
         let may_ask =
-            sources.peers.contains(&address(source)) && !process.transfers.contains_key(&FOR_APPLICATION);
+            sources.peers.contains(&address(source)) && !process.transfers.contains_key(&APPLICATION_FETCH);
         match sources.judge(&offered, &process.files) {
             Offer::Copy(request, CheckpointInfo { decree, size }) if may_ask => {
                 let kind = FetchKind::Checkpoint { decree, size, promised: sources.promised };
-                self.fetch(end, FOR_APPLICATION, source, &request, kind)
+                self.fetch(end, APPLICATION_FETCH, source, &request, kind)
             }
             Offer::Copy(..) | Offer::Same(_) | Offer::TooOld => Ok(()),
         }
@@ -271,7 +271,8 @@ impl World<'_> {
             serving.files.note_sending(header.decree, Sending::Broken);
         }
         let pieces = 1 + self.rng.index(4);
-        let lost_piece = (!self.is_healed() && self.rng.chance(GOES_SILENT)).then(|| self.rng.index(pieces));
+        let lost_piece =
+            (!self.is_healed() && self.rng.chance(STALLS_PER_MILLE)).then(|| self.rng.index(pieces));
         if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
             (transfer.server, transfer.lost_piece) = (Some(server), lost_piece);
         }
@@ -315,7 +316,7 @@ impl World<'_> {
         let (Some(since), source) = (transfer.silent_since, transfer.source) else { return false };
         self.note_silence(source, timeout);
         if shown.since(since) < timeout {
-            self.after(LOOK, again);
+            self.after(POLL_INTERVAL, again);
         } else {
             self.trace.note(now, &[41, end.node as u64], || {
                 format!("node {} hears nothing from {source}", end.node)
@@ -332,7 +333,7 @@ impl World<'_> {
         let again = Event::Piece(end, fetch, piece.clone());
         if piece.index > transfer.pieces {
             // An earlier piece was postponed, and a stream keeps its order.
-            self.after(LOOK, again);
+            self.after(POLL_INTERVAL, again);
             return Ok(());
         }
         let (source, server, is_lost) =
@@ -409,7 +410,7 @@ impl World<'_> {
 
     /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it succeeded [XFER-27].
     fn copied(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
-        if fetch != FOR_APPLICATION {
+        if fetch != APPLICATION_FETCH {
             self.give(end, EngineEvent::FetchEnded { fetch, outcome });
         } else if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
             self.counts.installed += 1;
@@ -432,6 +433,6 @@ fn copy(process: &mut Process, fetch: FetchId, transfer: &Transfer) -> Result<Ch
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };
-    let from = (fetch != FOR_APPLICATION && !process.core().is_model()).then(|| address(transfer.source));
+    let from = (fetch != APPLICATION_FETCH && !process.core().is_model()).then(|| address(transfer.source));
     process.files.copy_from(from, (decree, size, promised), &mut &transfer.received[..])
 }

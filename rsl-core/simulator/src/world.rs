@@ -8,7 +8,7 @@ use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::SimDisk;
 use super::examination::Examination;
-use super::identity::CALL_PAUSE;
+use super::identity::REDIAL_INTERVAL;
 use super::incidents::Course;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
@@ -314,7 +314,7 @@ impl<'a> World<'a> {
             while let Some((end, node)) = self.network.take_broken() {
                 self.arrive(end, NodeEvent::Reset(member(node)));
                 if self.process(end).is_some_and(|process| process.announced.contains(&node)) {
-                    self.after(CALL_PAUSE, Event::Greet(end, node));
+                    self.after(REDIAL_INTERVAL, Event::Greet(end, node));
                 }
             }
         }

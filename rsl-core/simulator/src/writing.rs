@@ -13,7 +13,7 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_storage::LogWriteError;
 
 /// The longest time that a write blocks the loop. After that, another thread takes over the turns.
-const LONGEST_WRITE: Duration = Duration::from_millis(20);
+const MAX_LOOP_STALL: Duration = Duration::from_millis(20);
 
 /// A write under way.
 pub(super) struct Write {
@@ -38,7 +38,7 @@ impl World<'_> {
         {
             // The legacy library waits for its disk however long that takes. This library lets another thread continue the turns.
             process.blocked_until =
-                now + if process.core().is_model() { takes } else { takes.min(LONGEST_WRITE) };
+                now + if process.core().is_model() { takes } else { takes.min(MAX_LOOP_STALL) };
             if let Some(planned) = process.wake_at.take() {
                 self.wake(end, planned);
             }

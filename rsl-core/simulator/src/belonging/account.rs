@@ -14,10 +14,10 @@ use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, SetId};
 
 /// After this much contact a member knows how far another member's log reaches. The next constant is the time to store that.
-const UNTIL_TOLD: Duration = Duration::from_secs(3);
-const UNTIL_STORED: Duration = Duration::from_secs(65);
+const TIME_TO_REPORT: Duration = Duration::from_secs(3);
+const TIME_TO_STORE_REPORT: Duration = Duration::from_secs(65);
 /// After this much contact an empty member knows that another member has a history.
-const UNTIL_MET: Duration = Duration::from_secs(1);
+const TIME_TO_MEET_HISTORY: Duration = Duration::from_secs(1);
 
 /// The hosts that know that a member's log has advanced beyond a snapshot of its directory.
 #[derive(Clone, Debug, Default)]
@@ -154,9 +154,9 @@ impl Driver<'_> {
     /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it was in no majority.
     pub(super) fn account_for_start(&mut self, host: usize) {
         for witnesses in self.all_witnesses() {
-            witnesses
-                .known
-                .retain(|witness, (since, until)| *witness != host || until.since(*since) >= UNTIL_STORED);
+            witnesses.known.retain(|witness, (since, until)| {
+                *witness != host || until.since(*since) >= TIME_TO_STORE_REPORT
+            });
         }
     }
 
@@ -217,9 +217,9 @@ impl Driver<'_> {
             let has_passed =
                 self.hosts[host].executed.0 >= snapshot.end.0 + 2 && self.hosts[host].loss.is_none();
             witnesses.passed_at = has_passed.then(|| witnesses.passed_at.unwrap_or(now));
-            if witnesses.passed_at.is_some_and(|at| now.since(at) >= UNTIL_TOLD) {
+            if witnesses.passed_at.is_some_and(|at| now.since(at) >= TIME_TO_REPORT) {
                 let is_told = |other: &usize| {
-                    self.hosts[*other].loss.is_none() && self.contact(host, *other) >= UNTIL_TOLD
+                    self.hosts[*other].loss.is_none() && self.contact(host, *other) >= TIME_TO_REPORT
                 };
                 for other in (0..self.scenario.twin()).filter(is_told) {
                     witnesses.known.entry(other).or_insert((now, now));
@@ -273,8 +273,9 @@ impl Driver<'_> {
                 known.state != State::default() && self.histories.contains(other.state, known.state);
             other.loss.is_none() && (known.accepted == Decree::ZERO || has_learned)
         };
-        let is_in_time =
-            |contact| contact >= UNTIL_MET && known.worked_at.is_none_or(|at| self.now.since(at) < contact);
+        let is_in_time = |contact| {
+            contact >= TIME_TO_MEET_HISTORY && known.worked_at.is_none_or(|at| self.now.since(at) < contact)
+        };
         let meets_history = self
             .first_set()
             .any(|other| is_in_time(self.contact(host, other)) && has_history(&self.hosts[other]));
@@ -359,10 +360,11 @@ impl Driver<'_> {
             Some("empty members have founded a set")
         } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
             // After a restore all directories are old. Only contact with a member that has the newer requests reveals a fork.
-            let has_met = |other: usize| self.is_current(other) && self.contact(host, other) >= UNTIL_TOLD;
+            let has_met =
+                |other: usize| self.is_current(other) && self.contact(host, other) >= TIME_TO_REPORT;
             let has_met = self.first_set().any(has_met)
                 || account.forked.iter().any(|((one, other), since)| {
-                    [*one, *other].contains(&host) && self.now.since(*since) >= UNTIL_TOLD
+                    [*one, *other].contains(&host) && self.now.since(*since) >= TIME_TO_REPORT
                 });
             (account.has_short_fork || !has_met).then_some("a restored member has had no chance to compare")
         } else if self.first_set().any(|host| self.could_go_unnoticed(host)) {

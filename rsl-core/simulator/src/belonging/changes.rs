@@ -15,10 +15,10 @@ use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet};
 use rsl_core_protocol::wire::{Announcement, Message, Named};
 
 /// A question to a member uses this connection number plus the index of its change.
-pub(super) const QUESTIONS: u64 = 1 << 62;
+pub(super) const FIRST_QUESTION_CONNECTION: u64 = 1 << 62;
 /// How long a change waits for its introductions, and how long each stage waits for its answers.
-const PATIENCE: Duration = Duration::from_secs(1);
-const STAGE: Duration = Duration::from_millis(20);
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
+const STAGE_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy)]
 enum Stage {
@@ -77,7 +77,7 @@ impl Driver<'_> {
         for (member, _) in probes {
             self.ask(index, member, Engine::question_for_newcomers(status.version));
         }
-        self.after(STAGE, Event::Change(index));
+        self.after(STAGE_INTERVAL, Event::Change(index));
         true
     }
 
@@ -86,8 +86,10 @@ impl Driver<'_> {
         let Change { primary, proposal, .. } = &self.changes[index];
         let wanted = proposal.members.get(member).map(learn_address);
         if let Some(asked) = self.reach(primary.host, |node| Some(learn_address(node)) == wanted) {
-            let (connection, address) =
-                (ConnectionId(QUESTIONS + index as u64), learn_address(&self.hosts[primary.host].node));
+            let (connection, address) = (
+                ConnectionId(FIRST_QUESTION_CONNECTION + index as u64),
+                learn_address(&self.hosts[primary.host].node),
+            );
             self.give(
                 asked,
                 EngineEvent::Message {
@@ -99,7 +101,8 @@ impl Driver<'_> {
     }
 
     pub(super) fn take_answer(&mut self, host: usize, connection: u64, bytes: &Bytes) {
-        let change = &mut self.changes[usize::try_from(connection - QUESTIONS).unwrap_or_default()];
+        let change =
+            &mut self.changes[usize::try_from(connection - FIRST_QUESTION_CONNECTION).unwrap_or_default()];
         let address = learn_address(&self.hosts[host].node);
         let asked = change.proposal.members.nodes.iter().find(|node| learn_address(node) == address);
         let (Some(asked), Ok(message)) = (asked, Message::decode_packet_payload(bytes)) else { return };
@@ -144,7 +147,7 @@ impl Driver<'_> {
             }
             Stage::Reviewed(since) => {
                 if let Some(introductions) =
-                    node.introductions().or_else(|| (now.since(since) >= PATIENCE).then(Vec::new))
+                    node.introductions().or_else(|| (now.since(since) >= INTRODUCTION_TIMEOUT).then(Vec::new))
                 {
                     introductions.into_iter().for_each(|(member, message)| self.ask(index, member, message));
                     self.changes[index].stage = Stage::Introduced;
@@ -165,7 +168,7 @@ impl Driver<'_> {
                 return Some(());
             }
         }
-        self.after(STAGE, Event::Change(index));
+        self.after(STAGE_INTERVAL, Event::Change(index));
         Some(())
     }
 }

@@ -12,9 +12,9 @@ use crate::world::Check;
 use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// After this much contact with a serving member, a member must have stopped acknowledging requests in its own fork.
-const UNTIL_STOPPED: Duration = Duration::from_secs(10);
+const FORK_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this much contact, two members with different states must not both be ready.
-pub(super) const UNTIL_COMPARED: Duration = Duration::from_secs(15);
+pub(super) const FORK_DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Driver<'_> {
     /// Checks and records that a host has answered requests of its clients in its present state.
@@ -104,8 +104,9 @@ impl Driver<'_> {
         let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
         for (_, branch) in others.filter(|(_, branch)| self.now.since(branch.acknowledged_at) < lately) {
             let has_reached = |other: &usize| {
-                let is_long =
-                    |since: Option<&_>| since.is_some_and(|since| self.now.since(*since) >= UNTIL_STOPPED);
+                let is_long = |since: Option<&_>| {
+                    since.is_some_and(|since| self.now.since(*since) >= FORK_STOP_TIMEOUT)
+                };
                 self.hosts[*other].admits_requests()
                     && self.histories.contains(self.hosts[*other].state, branch.tip)
                     && is_long(self.network.contacts.get(&(*other, host)))
@@ -141,7 +142,9 @@ impl Driver<'_> {
             };
             let since = earlier.get(&pair).copied().unwrap_or(self.now);
             self.account.forked.insert(pair, since);
-            if self.now.since(since) >= UNTIL_COMPARED && hosts.iter().all(|host| host.is_ready(self.now)) {
+            if self.now.since(since) >= FORK_DETECTION_TIMEOUT
+                && hosts.iter().all(|host| host.is_ready(self.now))
+            {
                 if !self.account.has_short_fork {
                     let text =
                         format!("hosts {one} and {other} are ready, with different states since {decree}");

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::Driver;
 use super::account::Loss;
-use super::checks::UNTIL_COMPARED;
+use super::checks::FORK_DETECTION_TIMEOUT;
 use super::hosts::Host;
 use crate::checker::Violation;
 use crate::world::Check;
 use rsl_core_protocol::types::{Instant, MemberSet};
 
 /// The time for copies and the restarts after them, which the set gets in addition to ten election delays.
-const COPIES: Duration = Duration::from_secs(3);
+const COPY_ALLOWANCE: Duration = Duration::from_secs(3);
 
 /// The phase of a run. Each phase after the slips holds the time at which it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) enum Phase {
 impl Driver<'_> {
     pub(super) fn advance(&mut self) -> Check {
         let (now, plan) = (self.now, &self.scenario.plan);
-        let limit = plan.settings.election_delay * 10 + COPIES + plan.load * 2;
+        let limit = plan.settings.election_delay * 10 + COPY_ALLOWANCE + plan.load * 2;
         // A request that was under way when the phase began proves nothing.
         let has_served = |since: Instant| {
             self.account
@@ -44,8 +44,8 @@ impl Driver<'_> {
                 self.demand_service("no service", "when the slips have ended")?;
                 self.phase = Phase::Settling(now);
             }
-            Phase::Settling(since) if now.since(since) > UNTIL_COMPARED + Duration::from_secs(2) => {
-                self.settle(now.since(since) > UNTIL_COMPARED + limit)?;
+            Phase::Settling(since) if now.since(since) > FORK_DETECTION_TIMEOUT + Duration::from_secs(2) => {
+                self.settle(now.since(since) > FORK_DETECTION_TIMEOUT + limit)?;
             }
             Phase::FailOver(since) if has_served(since) => self.phase = Phase::Done,
             Phase::FailOver(since) if now.since(since) > limit => {

@@ -29,9 +29,9 @@ use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberS
 use rsl_core_storage::Disk;
 
 /// How the requests of the clients of each set begin.
-const CLIENTS: [&str; 2] = ["first ", "second "];
+const REQUEST_PREFIXES: [&str; 2] = ["first ", "second "];
 /// The time of a write or a step of the application, and the shortest pause between two turns.
-const MOMENT: Duration = Duration::from_millis(1);
+const STEP_TIME: Duration = Duration::from_millis(1);
 
 /// One process on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,7 +208,7 @@ impl Driver<'_> {
     pub(super) fn arrive(&mut self, id: RunId, event: NodeEvent) {
         if let Some(run) = self.run_of(id) {
             run.member.sockets.arrived.push(event);
-            self.wake(id, MOMENT);
+            self.wake(id, STEP_TIME);
         }
     }
 
@@ -216,7 +216,7 @@ impl Driver<'_> {
     pub(super) fn give(&mut self, id: RunId, event: EngineEvent) {
         if let Some(run) = self.run_of(id) {
             run.member.mailbox.push(NodeEvent::Engine(event));
-            self.wake(id, MOMENT);
+            self.wake(id, STEP_TIME);
         }
     }
 
@@ -239,7 +239,7 @@ impl Driver<'_> {
         }
         if let Some(run) = self.run_of(id) {
             let next = if run.member.mailbox.is_empty() { run.member.node.deadline() } else { Some(now) };
-            next.into_iter().for_each(|next| self.wake(id, next.max(now + MOMENT).since(now)));
+            next.into_iter().for_each(|next| self.wake(id, next.max(now + STEP_TIME).since(now)));
         }
         Ok(())
     }
@@ -313,7 +313,7 @@ impl Driver<'_> {
                         vote.request_slices().any(|request| begins(request) || begins(payload_of(request)))
                     };
                     let state = &mut self.hosts[host].state;
-                    *state = self.histories.after(*state, vote.decree(), digest, CLIENTS.map(is_of));
+                    *state = self.histories.after(*state, vote.decree(), digest, REQUEST_PREFIXES.map(is_of));
                     if std::mem::take(&mut answers) > 0 {
                         self.acknowledged(host, vote.decree())?;
                     }
@@ -327,12 +327,12 @@ impl Driver<'_> {
     }
 
     pub(super) fn client(&mut self) {
-        let pause = self.rng.between(MOMENT, self.scenario.plan.load * 2);
+        let pause = self.rng.between(STEP_TIME, self.scenario.plan.load * 2);
         self.after(pause, Event::Client);
         for host in 0..self.hosts.len() {
             if self.now >= self.quiet_until && self.hosts[host].admits_requests() {
                 self.counts.requests += 1;
-                let payload = format!("{}{}", CLIENTS[self.hosts[host].set], self.counts.requests);
+                let payload = format!("{}{}", REQUEST_PREFIXES[self.hosts[host].set], self.counts.requests);
                 self.submit(host, Kind::Command, payload.as_bytes(), Cookie(self.counts.requests));
             }
         }
@@ -354,7 +354,7 @@ impl Driver<'_> {
             .submit(with_payload(&head, payload), cookie, Grouping::Batched)
             .is_ok()
         {
-            self.wake(*id, MOMENT);
+            self.wake(*id, STEP_TIME);
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::changes::QUESTIONS;
+use super::changes::FIRST_QUESTION_CONNECTION;
 use super::hosts::{Run, RunId, address_of};
 use super::{Driver, Event};
 use crate::checker::Violation;
@@ -19,7 +19,7 @@ use rsl_core_protocol::types::{Configuration, Instant, MemberId, Node};
 use rsl_core_protocol::wire::{Announcement, Message};
 
 /// The shortest time between two reports that a peer cannot be reached.
-const REPORT_PAUSE: Duration = Duration::from_secs(1);
+const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a process knows of one peer.
 pub(super) struct Link {
@@ -125,7 +125,7 @@ impl Driver<'_> {
     pub(super) fn send(&mut self, id: RunId, to: Destination, bytes: &Bytes) {
         let Some(run) = self.run_of(id) else { return };
         match to {
-            Destination::Connection(ConnectionId(connection @ QUESTIONS..)) => {
+            Destination::Connection(ConnectionId(connection @ FIRST_QUESTION_CONNECTION..)) => {
                 self.take_answer(id.host, connection, bytes)
             }
             Destination::Connection(ConnectionId(connection)) => self.carry(id, connection, bytes.clone()),
@@ -241,7 +241,7 @@ impl Driver<'_> {
     fn report_end(&mut self, id: RunId, peer: MemberId, was_alive: bool) {
         let now = self.now;
         if let Some(link) = self.link(id, peer).filter(|link| was_alive || link.reports_at <= now) {
-            link.reports_at = now + REPORT_PAUSE;
+            link.reports_at = now + MIN_REPORT_INTERVAL;
             self.arrive(id, NodeEvent::Engine(EngineEvent::Closed(peer)));
         }
         self.arrive(id, NodeEvent::Reset(peer));

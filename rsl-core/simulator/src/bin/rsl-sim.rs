@@ -40,7 +40,7 @@ fn written(result: io::Result<()>) {
 }
 
 /// The most runs that are spent on finding the faults that a failing seed needs.
-const SHRINK: usize = 200;
+const MAX_SHRINK_RUNS: usize = 200;
 
 struct Options {
     seeds: std::ops::Range<u64>,
@@ -196,7 +196,7 @@ fn replay(seed: u64, profile: Profile) -> String {
 
 /// The faults that a failing seed needs. `None` with `--no-shrink`, or if the search fails.
 fn needed_faults(seed: u64, options: &Options) -> Option<Vec<String>> {
-    if options.shrink { shrink(seed, options.profile, SHRINK) } else { None }
+    if options.shrink { shrink(seed, options.profile, MAX_SHRINK_RUNS) } else { None }
 }
 
 fn explain(outcome: &Outcome, options: &Options) {

@@ -7,7 +7,7 @@ use super::{Source, fails};
 use crate::machine::Machine;
 use crate::process::DIRECTORY;
 use crate::service::{Build, Store};
-use crate::tools::{BACKUP, NoSet, Workstation, refused};
+use crate::tools::{BACKUP_PATH, NoSet, Workstation, refused};
 use crate::world::World;
 use rsl_core_node::replicated::{Kind, TIMEKEEPING, Time};
 use rsl_core_node::{Cookie, Host as _};
@@ -96,7 +96,7 @@ impl World<'_> {
     /// An application outside any set, with a saved state or an empty one.
     fn reference(&self, state: Option<&mut CheckpointReader>) -> Result<Machine, NoSet> {
         let machine = Machine::new(&self.plan, &Store::default(), &Build::newest(&self.plan), Instant(0));
-        let is_loaded = machine.load(state.map(|state| (state, Path::new(BACKUP))));
+        let is_loaded = machine.load(state.map(|state| (state, Path::new(BACKUP_PATH))));
         is_loaded.then_some(machine).ok_or_else(|| refused("the application cannot load the backup"))
     }
 
@@ -113,7 +113,7 @@ impl World<'_> {
             return Ok(None);
         }
         let machine = self.reference(Some(
-            &mut CheckpointReader::open(&*station.disk, Path::new(BACKUP)).map_err(violated)?,
+            &mut CheckpointReader::open(&*station.disk, Path::new(BACKUP_PATH)).map_err(violated)?,
         ))?;
         // Most decrees have one request or none, so the draw favours decrees with several requests.
         let fewest = station.rng.pick(&[0, 2, 2]);

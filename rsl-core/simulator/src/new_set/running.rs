@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{FIRST, fails};
+use super::{FIRST_NEW_NODE, fails};
 use crate::checker::Violation;
 use crate::history::History;
 use crate::machine::Call;
 use crate::member::{Errand, Launch, Member};
 use crate::plan::{Plan, address, member, node_of};
 use crate::service::Store;
-use crate::tools::{NEW, Workstation};
+use crate::tools::{NEW_SET_DIRECTORY, Workstation};
 use crate::world::Check;
 use rsl_core_node::start::StartError;
 use rsl_core_node::{Action, NodeEvent, Notification, Observation};
@@ -21,7 +21,7 @@ use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_protocol::wire::{Announcement, Message, Vote, VoteContent};
 
 /// The time between two turns of a member.
-const TICK: Duration = Duration::from_millis(50);
+const TURN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts the node `own`, connected to all other members.
 pub(super) fn start(
@@ -37,8 +37,8 @@ pub(super) fn start(
     let launch = Launch {
         plan,
         disk,
-        working_dir: Path::new(NEW),
-        node: &members.nodes[own - FIRST],
+        working_dir: Path::new(NEW_SET_DIRECTORY),
+        node: &members.nodes[own - FIRST_NEW_NODE],
         members: Some(members),
         store,
         engine,
@@ -88,7 +88,7 @@ pub(super) fn run(
 ) -> Result<Instant, Violation> {
     let mut now = Instant(0);
     while now < Instant(0) + patience {
-        now = now + TICK;
+        now = now + TURN_INTERVAL;
         for own in 0..set.len() {
             set[own].turn(now)?;
             deliver(set, own)?;
@@ -119,7 +119,7 @@ pub(super) fn make_differ(set: &mut [Member], mut now: Instant, request: &[u8], 
     let (until, history) = (now + patience, &History::default());
     let (mut forged, mut executed_at) = (None, None);
     while now < until {
-        now = now + TICK;
+        now = now + TURN_INTERVAL;
         for own in 0..set.len() {
             set[own].turn(now)?;
             deliver(set, own)?;
@@ -181,13 +181,13 @@ fn deliver(set: &mut [Member], own: usize) -> Check {
             Destination::Connection(ConnectionId(id)) => (usize::try_from(id).ok(), Direction::Outbound),
         };
         let from = Origin {
-            connection: ConnectionId((FIRST + own) as u64),
+            connection: ConnectionId((FIRST_NEW_NODE + own) as u64),
             direction,
-            address: address(FIRST + own),
+            address: address(FIRST_NEW_NODE + own),
         };
         let message = Message::decode_packet_payload(&bytes).map_err(fails)?;
-        for other in
-            (0..set.len()).filter(|other| *other != own && only.is_none_or(|only| only == FIRST + other))
+        for other in (0..set.len())
+            .filter(|other| *other != own && only.is_none_or(|only| only == FIRST_NEW_NODE + other))
         {
             let announcement = Announcement::find(&message, &bytes).map(Box::new);
             set[other].sockets.arrived.push(NodeEvent::Packet(from, message.clone(), announcement));

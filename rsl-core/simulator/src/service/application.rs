@@ -11,7 +11,7 @@ use crate::app::App;
 
 /// One of this many commands sets the alarm. The next constant limits how far ahead.
 const ALARM_EVERY: u64 = 8;
-const LONGEST_ALARM: u64 = 1_000_000;
+const MAX_ALARM_MICROS: u64 = 1_000_000;
 
 /// The state of the application.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +47,7 @@ impl Data {
     fn execute(&mut self, command: &[u8], at: Position, is_timed: bool) -> Vec<u8> {
         self.app.execute(at.decree, command);
         if is_timed && self.app.count.is_multiple_of(ALARM_EVERY) {
-            self.alarm.get_or_insert(Time(self.time.0 + 1 + self.app.hash % LONGEST_ALARM));
+            self.alarm.get_or_insert(Time(self.time.0 + 1 + self.app.hash % MAX_ALARM_MICROS));
         }
         self.app.hash.to_le_bytes().to_vec()
     }

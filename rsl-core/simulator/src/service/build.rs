@@ -9,7 +9,7 @@ use rsl_core_protocol::types::Decree;
 use crate::plan::{Incident, Plan, Service};
 
 /// The highest version of a service.
-pub(crate) const NEWEST: u32 = 3;
+pub(crate) const NEWEST_VERSION: u32 = 3;
 /// Start of a command at which the application fails.
 pub(crate) const POISON: &[u8; 4] = b"\0BAD";
 /// Start of a command that has a different answer and effect at one member.
@@ -70,7 +70,7 @@ impl Build {
         let version = match plan.service.incident {
             // Each bad release may raise the version of the set.
             Some(Incident::BadRelease(_)) => u32::MAX,
-            _ if plan.service.has_versions => NEWEST,
+            _ if plan.service.has_versions => NEWEST_VERSION,
             _ => 0,
         };
         Build { version, ..Build::first(plan, &Mended::default()) }
@@ -89,7 +89,7 @@ impl Build {
 /// The version that a client's command needs.
 pub(super) fn needs(payload: &[u8]) -> u32 {
     let rest = u32::try_from(payload.len() % 8).unwrap_or_default();
-    if payload.starts_with(b"request ") && rest <= NEWEST { rest } else { 0 }
+    if payload.starts_with(b"request ") && rest <= NEWEST_VERSION { rest } else { 0 }
 }
 
 /// Pads a command until it needs no particular version.

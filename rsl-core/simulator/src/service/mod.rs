@@ -23,7 +23,7 @@ use rsl_core_protocol::wire::{Vote, checksum};
 use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
-pub(crate) use build::{Build, Flaw, Mended, NEWEST, POISON, STRAY, without_version};
+pub(crate) use build::{Build, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
 pub(crate) use population::{Population, Submission, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
 
