@@ -105,7 +105,7 @@ impl DiskApplication for Stored {
 
 type Service = Replicated<rsl_core::replicated::OnDisk<Stored>>;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Free addresses on loopback, in a part of it that is this process's own.
 fn addresses(count: u8) -> Vec<String> {
@@ -128,7 +128,7 @@ async fn one_member_continues_after_a_restart(data: &Path) -> StoreResult<()> {
     let (id, addresses) = ("1", &addresses(1));
     for expected in [5, 10] {
         let sum = Replicated::start(settings(data, id, addresses)?, Sum::default).await?;
-        assert_eq!(sum.write_anywhere(&5, PATIENCE).await?, expected);
+        assert_eq!(sum.write_anywhere(&5, WRITE_TIMEOUT).await?, expected);
         assert_eq!(sum.read(|sum| sum.0).await?, expected);
         sum.shutdown().await;
     }
@@ -154,7 +154,7 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
     }
     for (number, sum) in (1..).zip(&set) {
         let id = rsl_core::replicated::RequestId { client: 1, number };
-        assert_eq!(sum.write_once_anywhere(id, &5, PATIENCE).await?, 5 * number);
+        assert_eq!(sum.write_once_anywhere(id, &5, WRITE_TIMEOUT).await?, 5 * number);
     }
     let mut page = TcpStream::connect(_server.address())?;
     page.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
@@ -172,7 +172,7 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
     rsl_core::replicated::restore_backup(&data.join("sum.backup"), &new, members[0].id(), &members)?;
     for expected in [30, 35] {
         let sum = start_stored(&new, "1", &one).await?;
-        assert_eq!(sum.write_anywhere(&5, PATIENCE).await?, expected);
+        assert_eq!(sum.write_anywhere(&5, WRITE_TIMEOUT).await?, expected);
         sum.shutdown().await;
     }
     Ok(())

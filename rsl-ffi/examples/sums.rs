@@ -9,7 +9,7 @@ use rsl_core::replicated::{
     Application, Codec, Replicated, RequestId, StateDigest, StoreResult, WriteError, restore_backup,
 };
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Sums([u64; 4]);
@@ -52,7 +52,7 @@ async fn load(sums: &Replicated<Sums>, tasks: u64, time: Duration) -> StoreResul
         running.spawn(async move {
             let (command, mut count) = (vec![0; 100], 0);
             while begun.elapsed() < time {
-                sums.write_anywhere(&command, 30 * PATIENCE).await?;
+                sums.write_anywhere(&command, 30 * WRITE_TIMEOUT).await?;
                 count += 1;
             }
             Ok::<u64, WriteError>(count)
@@ -69,8 +69,8 @@ async fn answer(sums: &Replicated<Sums>, verb: &str, rest: &str) -> StoreResult<
             let command =
                 [&[key.try_into()?][..], &amount.to_le_bytes(), &vec![0; padding.try_into()?]].concat();
             match number {
-                0 => sums.write_anywhere(&command, PATIENCE).await?,
-                _ => sums.write_once_anywhere(RequestId { client, number }, &command, PATIENCE).await?,
+                0 => sums.write_anywhere(&command, WRITE_TIMEOUT).await?,
+                _ => sums.write_once_anywhere(RequestId { client, number }, &command, WRITE_TIMEOUT).await?,
             }
         }
         ("read", &[key]) => sums.read(|sums| usize::try_from(key).map(|key| sums.0[key])).await??,

@@ -12,7 +12,7 @@ use crate::process::ExitPolicy;
 use crate::types::{rsl_exit_policy, rsl_notify_fn};
 
 /// How long a removal waits for notifications in progress; one of them may be its caller, or wait for it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// By the address of the machine's handle, which is all that is known where the policy is asked.
 static POLICIES: Mutex<BTreeMap<usize, ExitPolicy>> = Mutex::new(BTreeMap::new());
@@ -78,7 +78,7 @@ pub unsafe extern "C" fn rsl_swap_thread_notify(notify: *mut rsl_notify_fn) -> r
 pub extern "C" fn rsl_remove_notify(notify: rsl_notify_fn) {
     guard!((), [] {
         if notify.is_some_and(|notify| crate::log::remove_notify(notify as usize)) {
-            drop(NOTIFYING.try_write_for(PATIENCE));
+            drop(NOTIFYING.try_write_for(REMOVAL_TIMEOUT));
         }
         Ok(())
     });

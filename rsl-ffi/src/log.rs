@@ -41,7 +41,7 @@ pub(crate) const LOG_NETLIB: i32 = 2;
 pub(crate) const LOG_RSL: i32 = 3;
 
 /// How long a thread that logs waits for the disk, or for who reads standard error.
-const PATIENCE: Duration = Duration::from_millis(100);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the end of logging, or of the process, waits for them.
 const END: Duration = Duration::from_secs(5);
 
@@ -228,7 +228,7 @@ pub(crate) fn to_standard_error(thread: &StandardError, level: i32, title: &str,
         }
     };
     match thread.get_or_init(|| LogThread::start(write).ok()) {
-        Some(thread) => thread.write(line, PATIENCE),
+        Some(thread) => thread.write(line, WRITE_TIMEOUT),
         None => error_line(&line, 0),
     }
 }
@@ -247,7 +247,7 @@ fn to_sink(entry: &Entry) {
             let from = if entry.log_id == LOG_RSL { *least } else { LEVEL_STATUS };
             if entry.level >= from {
                 // The last words of a process are in the file before it ends.
-                let patience = if entry.level >= LEVEL_ERROR { PATIENCE } else { Duration::ZERO };
+                let patience = if entry.level >= LEVEL_ERROR { WRITE_TIMEOUT } else { Duration::ZERO };
                 files.write(Line::of(entry), patience);
             }
         }

@@ -12,7 +12,7 @@ use migration::host::{Cluster, HostSettings, Member, Template};
 use serde_json::Value;
 
 /// Everything is slow in an emulated machine.
-const PATIENCE: Duration = Duration::from_secs(200);
+const STEP_TIMEOUT: Duration = Duration::from_secs(200);
 /// Where the card counts the packets that it has received.
 const RECEIVED: &str = "/sys/class/infiniband/rxe0/ports/1/hw_counters/rcvd_pkts";
 /// Where the replicas with RDMA are.
@@ -53,12 +53,12 @@ fn start(
         log_dir: base.to_owned(),
         extra: vec![option.replace("{id}", &member.id)],
     });
-    Ok(Cluster::start(&Template::rsl_replica(rsl), settings.collect(), PATIENCE)?)
+    Ok(Cluster::start(&Template::rsl_replica(rsl), settings.collect(), STEP_TIMEOUT)?)
 }
 
 /// Loads the primary once. Gives the number of acknowledged requests, which is 0 while there is no primary.
 fn load(cluster: &mut Cluster, primary: usize) -> u64 {
-    let answer = cluster.control(primary).and_then(|control| control.ask(LOAD, PATIENCE));
+    let answer = cluster.control(primary).and_then(|control| control.ask(LOAD, STEP_TIMEOUT));
     if answer.is_err() {
         cluster.disconnect(primary);
     }
@@ -73,13 +73,13 @@ fn memory(rsl: &Path, least: u64) -> Result<()> {
     let mut count = agreed(&mut cluster, least)?;
     println!("RECOVERED {count}");
     for round in 1_u32.. {
-        let primary = cluster.wait_primary(PATIENCE, || false)?.context("no primary")?;
+        let primary = cluster.wait_primary(STEP_TIMEOUT, || false)?.context("no primary")?;
         count += load(&mut cluster, primary);
         println!("ACKNOWLEDGED {count}");
         if round.is_multiple_of(20) {
             let victim = round as usize / 20 % cluster.len();
             cluster.kill(victim);
-            cluster.restart(victim, PATIENCE)?;
+            cluster.restart(victim, STEP_TIMEOUT)?;
         }
     }
     Ok(())
@@ -87,7 +87,7 @@ fn memory(rsl: &Path, least: u64) -> Result<()> {
 
 /// Waits until all replicas have the same state, with at least so many requests.
 fn agreed(cluster: &mut Cluster, least: u64) -> Result<u64> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + STEP_TIMEOUT;
     loop {
         cluster.watch()?;
         let states: Vec<(Value, Value)> = (0..cluster.len())
@@ -115,11 +115,11 @@ fn members() -> Vec<Member> {
 /// Makes the only replica of the first machine primary, and takes its RDMA away for a while.
 fn lead(rsl: &Path) -> Result<()> {
     let mut cluster = start(rsl, &members(), 0..1, Path::new(BASE), "--rdma")?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + STEP_TIMEOUT;
     while cluster.primary().is_none() {
         ensure!(Instant::now() < end, "the replica does not become primary");
         // It fails while there is no other primary.
-        let _ = cluster.control(0)?.ask("promote", PATIENCE);
+        let _ = cluster.control(0)?.ask("promote", STEP_TIMEOUT);
         std::thread::sleep(Duration::from_secs(2));
     }
     let ballot = cluster.status(0)?["maxBallot"].clone();
@@ -144,10 +144,10 @@ fn lead(rsl: &Path) -> Result<()> {
     println!("SERVED WITHOUT RDMA: {served} requests; the longest {LOAD} took {longest:.1?}");
     drop_packets(false)?;
     println!("RDMA IN USE AGAIN: {} packets", until_used(&mut cluster)?);
-    cluster.control(0)?.ask(&format!("pad {MUCH}"), PATIENCE)?;
+    cluster.control(0)?.ask(&format!("pad {MUCH}"), STEP_TIMEOUT)?;
     // So many logs are full then that the first ones are gone, and only a checkpoint has their state.
     for _ in 0..20 {
-        cluster.control(0)?.ask("replicate-random 20 65536 4", PATIENCE)?;
+        cluster.control(0)?.ask("replicate-random 20 65536 4", STEP_TIMEOUT)?;
     }
     println!("CHECKPOINTS SAVED");
     // The other machine starts a replica, which learns all this.
@@ -164,7 +164,7 @@ fn follow(rsl: &Path) -> Result<()> {
     while size_of(&own)? < MUCH || own.join("0.log").exists() {
         std::thread::sleep(Duration::from_millis(200));
     }
-    let (before, end) = (packets(RECEIVED)?, Instant::now() + PATIENCE);
+    let (before, end) = (packets(RECEIVED)?, Instant::now() + STEP_TIMEOUT);
     let second = start(rsl, &members(), 2..3, Path::new(BASE), "--rdma")?;
     loop {
         let used = packets(RECEIVED)? - before;
@@ -185,10 +185,10 @@ fn follow(rsl: &Path) -> Result<()> {
 fn remove_card(rsl: &Path) -> Result<()> {
     let members = Member::parse_list("101@10.78.0.1:20000,102@10.78.0.1:20010").expect("a valid list");
     let mut cluster = start(rsl, &members, 0..2, Path::new(BASE), "--rdma")?;
-    let primary = cluster.wait_primary(PATIENCE, || false)?.context("no primary")?;
+    let primary = cluster.wait_primary(STEP_TIMEOUT, || false)?.context("no primary")?;
     let logs: Vec<PathBuf> = cluster.hosts().iter().map(|host| host.settings().output()).collect();
     let mut load_until = |words: &str| {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         loop {
             let said = logs.iter().map(fs::read_to_string).collect::<Result<Vec<String>, _>>()?;
             ensure!(Instant::now() < end && !said.concat().contains("panicked"), "{}", said.concat());
@@ -219,7 +219,7 @@ fn packets(counter: &str) -> Result<u64> {
 
 /// Loads the primary until the card has received many packets. Gives their number.
 fn until_used(cluster: &mut Cluster) -> Result<u64> {
-    let (before, end) = (packets(RECEIVED)?, Instant::now() + PATIENCE);
+    let (before, end) = (packets(RECEIVED)?, Instant::now() + STEP_TIMEOUT);
     loop {
         load(cluster, 0);
         let used = packets(RECEIVED)? - before;

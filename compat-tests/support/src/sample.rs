@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 /// How long a program may take for a line: an election with the library's defaults takes 10 s.
-const PATIENCE: Duration = Duration::from_secs(60);
+const LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running sample; killed when it is dropped.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Sample {
     /// # Errors
     /// When none comes.
     pub fn expect(&mut self, begin: &str) -> Result<String> {
-        let line = self.line(PATIENCE, |line| line.starts_with(begin));
+        let line = self.line(LINE_TIMEOUT, |line| line.starts_with(begin));
         line.with_context(|| format!("{}: no line {begin:?}", self.name))
     }
 
@@ -69,7 +69,7 @@ impl Sample {
     /// When it ends in another way.
     pub fn end(mut self) -> Result<()> {
         drop(self.child.stdin.take());
-        while self.lines.recv_timeout(PATIENCE).is_ok() {}
+        while self.lines.recv_timeout(LINE_TIMEOUT).is_ok() {}
         let status = self.child.wait()?;
         ensure!(status.success(), "{}: {status}", self.name);
         Ok(())
@@ -93,7 +93,7 @@ impl Drop for Sample {
 /// When not.
 pub fn counters_agree(mut counters: Vec<Sample>) -> Result<()> {
     const MOST_PRIMARIES: u32 = 4;
-    let end = Instant::now() + 2 * PATIENCE;
+    let end = Instant::now() + 2 * LINE_TIMEOUT;
     let (mut primaries, mut unit) = (0, 1);
     let mut sums = vec![0; counters.len()];
     let mut said = Vec::new();

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::hosts::host::{Cluster, Control, HostError};
 
 /// How long the checkpoint may take.
-const PATIENCE: Duration = Duration::from_secs(600);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 const ANSWER: Duration = Duration::from_secs(60);
 /// The interval between status polls.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -116,7 +116,7 @@ impl Watch {
         let text = |error: HostError| error.to_string();
         let before: Vec<Option<u64>> = self.pids.iter().map(|pid| resident(*pid)).collect();
         let mut most = before.clone();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + CHECKPOINT_TIMEOUT;
         let mut started = None;
         let mut missing: Vec<usize> = (0..self.controls.len()).collect();
         while !missing.is_empty() {

@@ -22,7 +22,7 @@ use crate::common::output;
 type Failure = Box<dyn std::error::Error>;
 
 /// How long to wait for every set to elect a primary after the kill.
-const PATIENCE: Duration = Duration::from_secs(120);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Delays the idle measurement, because new sets store their identities after the first election.
 const SETTLING: Duration = Duration::from_secs(3);
 /// The number of processes, and of members of each set.
@@ -101,7 +101,7 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
     drop(members.remove(0));
     let killed = Instant::now();
     while gather(&mut members)? < vec![f64::from(sets)] {
-        if killed.elapsed() > PATIENCE {
+        if killed.elapsed() > FAILOVER_TIMEOUT {
             return Err("not all sets have a primary again".into());
         }
         std::thread::sleep(Duration::from_millis(100));

@@ -22,7 +22,7 @@ use crate::types::Instant;
 const HANDSHAKE_BUDGET: usize = 4;
 /// The time for a complete packet, or two send timeouts if that is longer. Each [`MIN_RATE`] bytes allow one more
 /// second [HARD-102].
-const PATIENCE: Duration = Duration::from_secs(10);
+const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
 /// In bytes per second. Any link between replicas is faster.
 const MIN_RATE: u64 = 16 * 1024;
 
@@ -47,7 +47,7 @@ impl Inbound {
     pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
         let held = self.connection.buffered() as u64;
         let waits = !self.has_spoken || held > 0;
-        let patience = PATIENCE.max(2 * send_timeout) + Duration::from_secs(held / MIN_RATE);
+        let patience = PACKET_TIMEOUT.max(2 * send_timeout) + Duration::from_secs(held / MIN_RATE);
         (waits && !self.connection.readable).then(|| self.since + patience)
     }
 }

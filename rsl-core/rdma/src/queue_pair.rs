@@ -34,7 +34,7 @@ const SENDING: u64 = 1 << 32;
 const ACKNOWLEDGED: u8 = 14;
 const ATTEMPTS: u8 = 6;
 /// Some cards wait longer than they are told. A primary without a majority steps down after some seconds.
-const PATIENCE: Duration = Duration::from_secs(1);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The peer always has a buffer ready, so that this never applies: wait 0.64 ms, six times.
 const NOT_READY: (u8, u8) = (12, 6);
 const HOPS: u8 = 64;
@@ -214,7 +214,7 @@ impl QueuePair {
         let completed = match self.completions.start_poll() {
             Ok(completed) => completed,
             Err(PollCompletionQueueError::CompletionQueueEmpty) => {
-                return if self.waits_since.is_some_and(|since| since.elapsed() > PATIENCE) {
+                return if self.waits_since.is_some_and(|since| since.elapsed() > COMPLETION_TIMEOUT) {
                     Err(io::Error::new(io::ErrorKind::TimedOut, "RDMA: the peer acknowledges nothing"))
                 } else {
                     Ok(false)

@@ -18,7 +18,7 @@ use crate::wire::admin::Edit;
 /// The pause between two questions to a new member.
 const LOOK: Duration = Duration::from_millis(50);
 /// How long a member to add may take to answer, and an election to end.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member that catches up may be silent. It answers nobody while it loads its state.
 const LOADING: Duration = Duration::from_secs(600);
 
@@ -68,10 +68,10 @@ impl<A: Replicable> Replicated<A> {
         let transfer = move || {
             let (begun, mut asked) = (Instant::now(), None::<Instant>);
             while replica.leader().is_none_or(|leader| leader.id != id) {
-                if begun.elapsed() >= PATIENCE || !replica.shared().takes_reads() {
+                if begun.elapsed() >= STEP_TIMEOUT || !replica.shared().takes_reads() {
                     return false;
                 }
-                if replica.leader().is_some() && asked.is_none_or(|at| at.elapsed() >= PATIENCE / 4) {
+                if replica.leader().is_some() && asked.is_none_or(|at| at.elapsed() >= STEP_TIMEOUT / 4) {
                     asked = Some(Instant::now());
                     replica.hand_over_to(id);
                 }
@@ -112,7 +112,7 @@ impl<A: Replicable> Replicated<A> {
                 // Its process may have been started a moment ago.
                 Err(ChangeRefused::Newcomers(absent))
                     if absent.iter().all(|(_, why)| *why == Absence::Silent)
-                        && asked.elapsed() < PATIENCE
+                        && asked.elapsed() < STEP_TIMEOUT
                         && replica.shared().takes_reads() =>
                 {
                     std::thread::sleep(LOOK)
@@ -165,7 +165,7 @@ fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&Wis
         let lasted = last.get_or_insert_with(|| (state.clone(), Instant::now())).1.elapsed();
         let (is_sent, is_over) = match state {
             WishState::Offered(obstacle) | WishState::Recorded(obstacle) => match obstacle {
-                Obstacle::NoPrimary => (lasted >= 3 * PATIENCE, lasted >= 3 * PATIENCE),
+                Obstacle::NoPrimary => (lasted >= 3 * STEP_TIMEOUT, lasted >= 3 * STEP_TIMEOUT),
                 // The channel's last place is for the end.
                 Obstacle::CatchUp(_) => (lasted >= period && sender.capacity() > 1, false),
                 _ => (false, false),

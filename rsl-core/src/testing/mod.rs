@@ -56,7 +56,7 @@ use crate::types::MemberId;
 use addresses::Addresses;
 pub use flaw::Flaw;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(2);
 /// Checkpoints and members that return wait for these intervals.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -222,7 +222,7 @@ impl<A: Replicable> TestSet<A> {
     /// When it fails.
     pub async fn write(&self, command: &A::Command) -> A::Answer {
         let id = RequestId { client: self.clients.fetch_sub(1, Ordering::Relaxed), number: u64::MAX };
-        let answer = self.member(self.leader().await).write_once_anywhere(id, command, PATIENCE).await;
+        let answer = self.member(self.leader().await).write_once_anywhere(id, command, WAIT_TIMEOUT).await;
         answer.unwrap_or_else(|error| panic!("the write has failed: {error}"))
     }
 
@@ -298,7 +298,7 @@ impl<A: Replicable> TestSet<A> {
     }
 
     async fn compare<V: PartialEq + Debug>(&self, view: &impl Fn(&A) -> V) -> Result<V, String> {
-        let (mut before, end) = (Vec::new(), Instant::now() + PATIENCE);
+        let (mut before, end) = (Vec::new(), Instant::now() + WAIT_TIMEOUT);
         loop {
             let (mut decrees, mut views) = (Vec::new(), Vec::new());
             for member in self.connected() {
@@ -322,7 +322,7 @@ impl<A: Replicable> TestSet<A> {
 }
 
 async fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(found) = look() {
             return found;

@@ -338,7 +338,7 @@ impl OsDisk {
         let file = open(&directory.join(LOCK_FILE))?;
         // The owner is named in a separate file, because Windows does not allow reading a locked file.
         let owner = directory.join(OWNER_FILE);
-        let deadline = Instant::now() + sys::LOCK_PATIENCE;
+        let deadline = Instant::now() + sys::LOCK_TIMEOUT;
         let mut tried = file.try_lock();
         while matches!(tried, Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
             std::thread::sleep(LOCK_PAUSE);

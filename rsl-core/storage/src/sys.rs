@@ -8,12 +8,12 @@ use std::time::Duration;
 
 /// The maximum time to wait for a lock. The system releases the lock when its holder ends.
 #[cfg(unix)]
-pub(super) const LOCK_PATIENCE: Duration = Duration::ZERO;
+pub(super) const LOCK_TIMEOUT: Duration = Duration::ZERO;
 
 /// The maximum time to wait for a lock. Windows may take a while to release the locks of a process that has ended,
 /// and a restarted replica must get its directory.
 #[cfg(windows)]
-pub(super) const LOCK_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads at an offset; may return fewer bytes than asked.
 #[cfg(unix)]

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Only a test that fails waits so long, so the limit has room for a very busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -41,7 +41,7 @@ impl Wait {
     #[must_use]
     pub fn begin() -> Wait {
         let now = Instant::now();
-        Wait { end: now + PATIENCE, attempt_began: now }
+        Wait { end: now + WAIT_TIMEOUT, attempt_began: now }
     }
 
     /// The pause after an attempt that has failed for this reason. Panics when the time is up.

@@ -27,7 +27,7 @@ use rsl_core::replicated::{OnDisk, restore_backup};
 use store::{Add, DiskStore, Store, Sums};
 
 /// A call that never ends fails the test.
-const PATIENCE: Duration = Duration::from_secs(240);
+const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Each member has its own threads, and all connections have TLS.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,7 +63,7 @@ async fn linearizable_with_trunks() {
     };
     let check =
         run.check(Cut::Close, Arc::new(|setup| setup.shared_threads(true).trunks_of_another_process()));
-    tokio::join!(tokio::time::timeout(PATIENCE, lanes), check).0.expect("packets take a trunk");
+    tokio::join!(tokio::time::timeout(STEP_TIMEOUT, lanes), check).0.expect("packets take a trunk");
 }
 
 /// The leader answers reads by itself, also while it is cut off and does not know it.
@@ -136,7 +136,7 @@ impl Run {
             restore(&set, &self.directory, self.port + 2, options).await;
             clients
         };
-        let clients = tokio::time::timeout(PATIENCE, all).await.expect("the last step ends");
+        let clients = tokio::time::timeout(STEP_TIMEOUT, all).await.expect("the last step ends");
         self.step("check the history");
         let calls = clients.history.check(&self.directory);
         self.step(&format!("{calls} calls are linearizable"));

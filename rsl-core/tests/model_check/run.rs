@@ -9,7 +9,7 @@ use rsl_core::types::Instant;
 use super::replica::{Packet, Remains, Replica, Start, Told};
 
 /// How long a set may take to serve: six election delays.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Replicas whose messages arrive at once and in order.
 pub(crate) struct Run {
@@ -76,7 +76,7 @@ impl Run {
 
     /// Lets time pass, from one timer to the next, until `done`. False if that takes too long, or a rule is broken.
     fn until(&mut self, mut done: impl FnMut(&mut Run) -> bool) -> bool {
-        let end = self.now + PATIENCE;
+        let end = self.now + WAIT_TIMEOUT;
         loop {
             self.settle();
             if self.replicas.iter().any(|replica| replica.facts.broken.is_some()) {

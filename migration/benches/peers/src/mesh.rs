@@ -21,7 +21,7 @@ use crate::Library;
 pub const NODES: u64 = 3;
 const CLIENT: Token = Token(0);
 /// How long to wait for a node's process to connect.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An input to a node.
 pub enum Input {
@@ -313,7 +313,7 @@ impl Link {
 
 fn accept(listener: &TcpListener) -> io::Result<std::net::TcpStream> {
     listener.set_nonblocking(true)?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
     loop {
         match listener.accept() {
             Ok((stream, _)) => {

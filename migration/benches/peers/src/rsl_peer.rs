@@ -25,7 +25,7 @@ const PORT: u16 = 23_500;
 const BEHIND: u16 = 100;
 
 /// How long to wait for a primary.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Counter {
     leads: bool,
@@ -111,7 +111,7 @@ pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, String> {
     let replica = start(1, who, dir, acknowledged)?;
     let begun = Instant::now();
     while !(replica.is_primary() && replica.is_in_stable_state()) {
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > ELECTION_TIMEOUT {
             return Err("no primary".into());
         }
         std::thread::sleep(Duration::from_millis(10));

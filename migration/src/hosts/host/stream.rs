@@ -15,7 +15,7 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 /// The longest wait for a connection, and for each step of a TLS handshake.
 const CONNECT: Duration = Duration::from_secs(1);
 /// A peer that accepts no data for this long is considered dead.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of bytes per socket read.
 const PIECE: usize = 16 << 10;
 
@@ -98,7 +98,7 @@ impl Write for Stream {
         let Some(tls) = &self.tls else { return self.socket.write(bytes) };
         let mut tls = tls.lock();
         let count = tls.writer().write(bytes)?;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + SEND_TIMEOUT;
         while tls.wants_write() {
             match tls.write_tls(&mut self.socket) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < end => {}

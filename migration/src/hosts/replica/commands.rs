@@ -19,7 +19,7 @@ use crate::common::host_state::{SAVE, pad_request};
 use crate::hosts::host::Member;
 
 /// The default timeout for commands that wait.
-const PATIENCE: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest request of `replicate-random`.
 const MAX_RANDOM: usize = 1 << 30;
 
@@ -148,7 +148,7 @@ impl Commands {
             "fastread" => return self.fast_read(words),
             "wait-seq" => {
                 let seq = words.number("the sequence number")?;
-                let timeout = words.milliseconds()?.unwrap_or(PATIENCE);
+                let timeout = words.milliseconds()?.unwrap_or(COMMAND_TIMEOUT);
                 words.end()?;
                 machine.wait_for(seq, timeout);
                 return Ok(report::status(replica, machine));
@@ -267,7 +267,7 @@ impl Commands {
     }
 
     fn submit(&self, requests: impl IntoIterator<Item = Bytes>, grouping: Grouping, wait: bool) -> Value {
-        let plan = Plan { grouping, window: u64::MAX, timeout: PATIENCE, wait, rate: None };
+        let plan = Plan { grouping, window: u64::MAX, timeout: COMMAND_TIMEOUT, wait, rate: None };
         let outcome = submit(&self.replica, &self.machine.waiters, requests, plan);
         report::outcome(&outcome, &self.machine)
     }
@@ -277,7 +277,7 @@ impl Commands {
         let count: u64 = words.number("the number of requests")?;
         let size: usize = words.number("the size")?;
         let window = words.optional("the window")?.unwrap_or(u64::MAX);
-        let timeout = words.milliseconds()?.unwrap_or(PATIENCE);
+        let timeout = words.milliseconds()?.unwrap_or(COMMAND_TIMEOUT);
         let seed = words.optional("the seed")?;
         words.end()?;
         let plan = Plan { grouping, window, timeout, wait: true, rate: None };
@@ -290,7 +290,7 @@ impl Commands {
         let count: u64 = words.number("the number of requests")?;
         let size: usize = words.number("the size")?;
         let rate: u32 = words.number("the rate")?;
-        let timeout = words.milliseconds()?.unwrap_or(PATIENCE);
+        let timeout = words.milliseconds()?.unwrap_or(COMMAND_TIMEOUT);
         words.end()?;
         if rate == 0 {
             return Err("the rate must be at least 1".into());
@@ -332,7 +332,7 @@ impl Commands {
             self.machine.waiters.forget_read(cookie);
             return Ok(json!({"rc": why.name()}));
         }
-        match receiver.recv_timeout(timeout + PATIENCE) {
+        match receiver.recv_timeout(timeout + COMMAND_TIMEOUT) {
             Ok(Ok((seq, count, hash))) => {
                 Ok(json!({"rc": "RSLSuccess", "seq": seq, "count": count, "hash": format!("{hash:016x}")}))
             }

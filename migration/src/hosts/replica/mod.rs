@@ -49,7 +49,7 @@ const INIT_FAILED: u8 = 5;
 const TLS_FAILED: u8 = 6;
 
 /// How long a signal waits for the start to complete.
-const START_PATIENCE: Duration = Duration::from_secs(2);
+const START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run one replica of a test service that follows the host contract. It prints READY after its start and accepts
 /// commands on the control port. Exit code 0 means that it must be started again with the same arguments.
@@ -339,7 +339,7 @@ impl Args {
 /// minutes for a port. So if it does not complete soon, the process ends without it: there are no requests to abort yet.
 fn unload_on_signal() -> Result<Sender<Replica>, String> {
     let (sender, started) = mpsc::channel::<Replica>();
-    signals::on_stop(move || match started.recv_timeout(START_PATIENCE) {
+    signals::on_stop(move || match started.recv_timeout(START_TIMEOUT) {
         Ok(replica) => replica.unload(),
         Err(RecvTimeoutError::Timeout) => std::process::exit(0),
         // The process is ending already.

@@ -17,7 +17,7 @@ use crate::tool::inspect::restart::{Members, plan_start};
 use crate::tool::inspect::survey::require_directory;
 
 /// How long to wait for a set's ports while another demo of the same set is using them.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PORT_LEASE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The initial members and history of the set.
 pub(crate) struct Start {
@@ -93,7 +93,7 @@ pub(crate) fn prepare(
             let leases: Result<Vec<_>, _> = members
                 .iter()
                 .chain(&former)
-                .map(|member| ports::lease_exactly(member.address.port(), PATIENCE))
+                .map(|member| ports::lease_exactly(member.address.port(), PORT_LEASE_TIMEOUT))
                 .collect();
             (members, leases.map_err(|error| error.to_string())?)
         }

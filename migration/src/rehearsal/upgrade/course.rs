@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::faults;
-use super::fleet::{Fleet, PATIENCE, Seat};
+use super::fleet::{Fleet, STEP_TIMEOUT, Seat};
 use super::operations::{
     await_version, begin_copy, bootstrap, change_set, checkpoint, copy_checkpoint, grow, promote, relinquish,
 };
@@ -168,7 +168,7 @@ impl<'a, 'b> Course<'a, 'b> {
             Step::Promote { replica } => self.one("promote", *replica, promote),
             Step::Sleep { seconds } => self.record(&format!("wait {seconds} s"), false, |fleet| {
                 let until = Instant::now() + Duration::from_secs(*seconds);
-                let limit = Duration::from_secs(*seconds) + PATIENCE;
+                let limit = Duration::from_secs(*seconds) + STEP_TIMEOUT;
                 fleet.until("time to pass", limit, |_| Ok(Instant::now() >= until))
             }),
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rsl_core::format::round_to_page;
 
-use super::fleet::{Fleet, PATIENCE};
+use super::fleet::{Fleet, STEP_TIMEOUT};
 use super::plan::Way;
 use crate::hosts::host::{Link, Network};
 use crate::tool::inspect::dir::WorkingDir;
@@ -89,7 +89,7 @@ pub(super) fn pause(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Resu
     fleet.ask(place, "pause")?;
     fleet.sampler.cut_off(place, true);
     let end = Instant::now() + time;
-    let waited = fleet.until("the pause to end", time + PATIENCE, |_| Ok(Instant::now() >= end));
+    let waited = fleet.until("the pause to end", time + STEP_TIMEOUT, |_| Ok(Instant::now() >= end));
     fleet.ask(place, "resume")?;
     fleet.sampler.cut_off(place, false);
     waited?;
@@ -104,7 +104,7 @@ pub(super) fn freeze(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Res
     signal(pid, "-STOP")?;
     fleet.seats[place].away = true;
     let end = Instant::now() + time;
-    let waited = fleet.until("the freeze to end", time + PATIENCE, |fleet| {
+    let waited = fleet.until("the freeze to end", time + STEP_TIMEOUT, |fleet| {
         let now = Instant::now();
         // Give up eventually: without a majority, no primary is elected.
         Ok(now >= end && fleet.primary_now().is_some() || now >= end + ELECTION)

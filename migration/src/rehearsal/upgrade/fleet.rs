@@ -26,7 +26,7 @@ use crate::rehearsal::demo::report::{INACTIVE, Replica};
 const WITHOUT_LIST: &str = "--new-api";
 const READY: Duration = Duration::from_secs(60);
 /// The default timeout for every wait in a step.
-pub(super) const PATIENCE: Duration = Duration::from_secs(90);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) const LOOK: Duration = Duration::from_millis(20);
 
 /// The old and the new host program.
@@ -216,7 +216,7 @@ impl<'a> Fleet<'a> {
 
     /// Sends a command to a replica and returns the answer.
     pub(super) fn ask(&mut self, place: usize, command: &str) -> Result<Value, String> {
-        let answer = self.cluster.control(place).and_then(|control| control.ask(command, PATIENCE));
+        let answer = self.cluster.control(place).and_then(|control| control.ask(command, STEP_TIMEOUT));
         if answer.is_err() {
             self.cluster.disconnect(place);
         }
@@ -243,7 +243,7 @@ impl<'a> Fleet<'a> {
     /// Waits for a serving primary.
     pub(super) fn primary(&mut self) -> Result<usize, String> {
         let mut found = None;
-        self.until("a primary", PATIENCE, |fleet| {
+        self.until("a primary", STEP_TIMEOUT, |fleet| {
             found = fleet.primary_now();
             Ok(found.is_some())
         })?;
@@ -302,7 +302,7 @@ impl<'a> Fleet<'a> {
             return self.primary().map(drop);
         }
         let wanted = self.traffic.acknowledged() + requests;
-        self.until("requests to be served", PATIENCE, |fleet| Ok(fleet.traffic.acknowledged() >= wanted))
+        self.until("requests to be served", STEP_TIMEOUT, |fleet| Ok(fleet.traffic.acknowledged() >= wanted))
     }
 
     /// Whether a replica was ever started.
@@ -352,7 +352,7 @@ impl<'a> Fleet<'a> {
     /// Waits until a replica has executed everything that the others had executed when the wait
     /// began. A non-member only has to answer.
     pub(super) fn caught_up(&mut self, place: usize) -> Result<(), String> {
-        self.caught_up_within(place, PATIENCE)
+        self.caught_up_within(place, STEP_TIMEOUT)
     }
 
     pub(super) fn caught_up_within(&mut self, place: usize, limit: Duration) -> Result<(), String> {
@@ -374,7 +374,7 @@ impl<'a> Fleet<'a> {
     /// Returns the members' states.
     pub(super) fn settle(&mut self) -> Result<Vec<(usize, Replica)>, String> {
         let mut settled = Vec::new();
-        self.until("the members to agree", PATIENCE, |fleet| {
+        self.until("the members to agree", STEP_TIMEOUT, |fleet| {
             let running: Vec<usize> =
                 fleet.members.iter().copied().filter(|place| !fleet.seats[*place].away).collect();
             let mut all = Vec::with_capacity(running.len());
@@ -397,7 +397,7 @@ impl<'a> Fleet<'a> {
         places.retain(|place| !self.members.contains(place) && !self.seats[*place].away);
         places.into_iter().try_for_each(|place| {
             let what = format!("replica {} outside the set to be inactive", self.name(place));
-            self.until(&what, PATIENCE, |fleet| {
+            self.until(&what, STEP_TIMEOUT, |fleet| {
                 let Ok(replica) = fleet.replica(place) else { return Ok(false) };
                 if replica.has_left && replica.state != INACTIVE {
                     let side = fleet.seats[place].side;

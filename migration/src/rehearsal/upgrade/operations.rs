@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::checks::Check;
-use super::fleet::{Fleet, PATIENCE, number};
+use super::fleet::{Fleet, STEP_TIMEOUT, number};
 use super::plan::Side;
 use crate::hosts::host::private;
 
@@ -16,7 +16,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 const ELECT_AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), String> {
-    fleet.until(&format!("version {version} on every member"), PATIENCE, |fleet| {
+    fleet.until(&format!("version {version} on every member"), STEP_TIMEOUT, |fleet| {
         let members = fleet.members.clone();
         let mut running = members.into_iter().filter(|place| !fleet.seats[*place].away).collect::<Vec<_>>();
         running.retain(|place| {
@@ -38,7 +38,7 @@ pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), S
 /// every running member has it.
 pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
     let mut wanted = None;
-    fleet.until("a checkpoint on every member", PATIENCE, |fleet| {
+    fleet.until("a checkpoint on every member", STEP_TIMEOUT, |fleet| {
         let Some(decree) = wanted else {
             if let Some(primary) = fleet.primary_now() {
                 // The primary may fail while the command is in flight.
@@ -77,7 +77,7 @@ pub(super) fn begin_copy(fleet: &mut Fleet<'_>, place: usize) -> Result<(), Stri
 pub(super) fn copy_checkpoint(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
     let before = number(&fleet.ask(place, "status")?, "copied");
     let mut asked: Option<Instant> = None;
-    fleet.until("a checkpoint to be copied", PATIENCE, |fleet| {
+    fleet.until("a checkpoint to be copied", STEP_TIMEOUT, |fleet| {
         if asked.is_none_or(|at| at.elapsed() > ASK_AGAIN) {
             begin_copy(fleet, place)?;
             asked = Some(Instant::now());
@@ -141,7 +141,7 @@ pub(super) fn bootstrap(fleet: &mut Fleet<'_>, set: &[usize]) -> Result<(), Stri
 pub(super) fn relinquish(fleet: &mut Fleet<'_>) -> Result<(), String> {
     let primary = fleet.primary()?;
     let mut asked: Option<Instant> = None;
-    fleet.until("another primary", PATIENCE, |fleet| {
+    fleet.until("another primary", STEP_TIMEOUT, |fleet| {
         let now = fleet.primary_now();
         // The request is easily lost, and the same replica may be elected again.
         if now == Some(primary) && asked.is_none_or(|at| at.elapsed() > ELECT_AGAIN) {
@@ -162,7 +162,7 @@ pub(super) fn promote(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String>
     // status. Under load they would get ahead of it, and its single attempt would fail [PROTO-122].
     let rests = fleet.traffic.is_resting();
     fleet.traffic.rest(rests || fleet.seats[place].side == Side::Old);
-    let promoted = fleet.until("the promoted replica to be primary", PATIENCE, |fleet| {
+    let promoted = fleet.until("the promoted replica to be primary", STEP_TIMEOUT, |fleet| {
         if fleet.primary_now() == Some(place) {
             return Ok(true);
         }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::checks::Check;
 use super::directory::{self, Directory, State};
-use super::fleet::{Fleet, LOOK, PATIENCE, Seat, number};
+use super::fleet::{Fleet, LOOK, STEP_TIMEOUT, Seat, number};
 use super::ledger::Votes;
 use super::plan::Side;
 use crate::hosts::host::private;
@@ -95,7 +95,7 @@ impl Fleet<'_> {
             directories.push(found);
         }
         let end = Instant::now() + self.swap_time;
-        self.until("the exchange", self.swap_time + PATIENCE, |_| Ok(Instant::now() >= end))?;
+        self.until("the exchange", self.swap_time + STEP_TIMEOUT, |_| Ok(Instant::now() >= end))?;
         for (place, next) in changes {
             self.cluster.set_template(*place, self.hosts.of(next.side));
             self.cluster.settings_mut(*place).version = next.version;
@@ -123,7 +123,7 @@ impl Fleet<'_> {
     fn compare_start(&mut self, place: usize, found: &Directory) -> Result<bool, String> {
         // It may have copied a checkpoint by now and be restarting.
         let mut status = Value::Null;
-        self.until("the new process to answer", PATIENCE, |fleet| {
+        self.until("the new process to answer", STEP_TIMEOUT, |fleet| {
             status = fleet.status(place).unwrap_or_default();
             Ok(!status.is_null())
         })?;

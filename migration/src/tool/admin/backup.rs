@@ -15,12 +15,12 @@ use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Request};
 use serde_json::json;
 
-use super::contact::{Contact, RUNS_LEGACY, SLOW};
+use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
 use super::set::{Primary, Set, Step};
 use super::{Common, Done, line, member_id};
 
 /// How long a secondary may take to become ready, as after an election.
-const READY: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
@@ -77,7 +77,7 @@ fn must_not_save(member: &Contact) -> bool {
 
 /// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes no commands.
 fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
-    set.wait(READY, |set| {
+    set.wait(READY_TIMEOUT, |set| {
         let others: Vec<Contact> = set.survey().into_values().flatten().filter(|other| !other.leads()).collect();
         let open: Vec<&Contact> = others.iter().filter(|other| other.takes_commands().is_ok()).collect();
         let ready = open.iter().filter(|other| other.said.unready.is_empty());
@@ -192,7 +192,7 @@ impl BackupArgs {
                     }
                     Some(_) | None => {}
                 }
-                if left.is_empty() && (copying.is_idle() || copying.standstill() >= SLOW) {
+                if left.is_empty() && (copying.is_idle() || copying.standstill() >= COMMAND_TIMEOUT) {
                     return Err(failures.join("; "));
                 } else if copying.standstill() >= set.timeout {
                     failures.push(format!(

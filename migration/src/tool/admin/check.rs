@@ -14,7 +14,7 @@ use super::set::{Set, Step};
 use super::{Common, Done, line};
 
 /// The members need this long to find the first position of a difference.
-const NARROWING: Duration = Duration::from_secs(6);
+const NARROWING_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Compare the members of a running set.
 ///
@@ -145,8 +145,8 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         survey = with_digests(set)?;
     }
     let (differences, begun) = (survey.differences(), Instant::now());
-    while survey.lacks_position() && begun.elapsed() < NARROWING {
-        std::thread::sleep(NARROWING / 12);
+    while survey.lacks_position() && begun.elapsed() < NARROWING_TIMEOUT {
+        std::thread::sleep(NARROWING_TIMEOUT / 12);
         survey = Survey::take(set);
     }
     let digests = survey.digests().filter(|_| survey.offers_digests());

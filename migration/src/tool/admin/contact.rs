@@ -16,8 +16,8 @@ use crate::common::text_input::values::address;
 use crate::tool::ask;
 
 /// How long a replica may take to describe itself, and to answer anything else.
-const QUICK: Duration = Duration::from_secs(3);
-pub(super) const SLOW: Duration = Duration::from_secs(30);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What messages say of a replica that does not describe itself.
 pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
@@ -27,7 +27,7 @@ pub(super) struct Unanswered(pub(super) String);
 
 /// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
 pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
-    let (_, answer) = ask::find(address, QUICK).ok()?;
+    let (_, answer) = ask::find(address, QUERY_TIMEOUT).ok()?;
     (!ask::describes(&answer)).then_some(answer.0)
 }
 
@@ -65,7 +65,7 @@ impl Place {
     }
 
     fn contact(self) -> Result<Contact, String> {
-        Ok(Contact { said: self.with(|way| ask::describe(way, QUICK))?, place: self })
+        Ok(Contact { said: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?, place: self })
     }
 }
 
@@ -83,7 +83,7 @@ impl Contact {
 
     /// The replica at `HOST:PORT`.
     pub(super) fn at(address: &str) -> Result<Contact, String> {
-        let (port, answer) = ask::find(address, QUICK).map_err(|why| {
+        let (port, answer) = ask::find(address, QUERY_TIMEOUT).map_err(|why| {
             let is_refused = Tls::process().is_enabled() && why.contains("TLS");
             if is_refused { format!("{why}; it must accept this certificate") } else { why }
         })?;
@@ -129,12 +129,12 @@ impl Contact {
 
     /// Like `entrance`. If the replica takes no commands from here, it still gets the request, so that its log shows the attempt.
     pub(super) fn entrance_for(&self, request: &Request) -> Result<Place, String> {
-        self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUICK))))
+        self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUERY_TIMEOUT))))
     }
 
     /// What the replica has executed, and the differences between members that it knows of.
     pub(super) fn findings(&self) -> Result<Findings, String> {
-        match self.place.with(|way| admin::ask(way, &Request::Findings, QUICK)) {
+        match self.place.with(|way| admin::ask(way, &Request::Findings, QUERY_TIMEOUT)) {
             Ok((Answer::Findings(findings), _)) => Ok(*findings),
             Ok((Answer::Failed(why), _)) => Err(why),
             Ok(_) => Err("its answer is of another kind".to_owned()),
@@ -151,14 +151,15 @@ impl Contact {
 
     /// The present and the wanted members of the set. `None` if the replica does not answer, as a release without wishes does not.
     pub(super) fn wanted(&self) -> Option<Wanted> {
-        match self.place.with(|way| admin::ask(way, &Request::Wanted, QUICK)) {
+        match self.place.with(|way| admin::ask(way, &Request::Wanted, QUERY_TIMEOUT)) {
             Ok((Answer::Wanted(wanted), _)) => Some(*wanted),
             _ => None,
         }
     }
 
     pub(super) fn ask(&self, request: &Request) -> Result<Answered, Unanswered> {
-        let asked = self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, SLOW));
+        let asked =
+            self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, COMMAND_TIMEOUT));
         asked.map_err(|error| {
             Unanswered(format!("member {} has not answered, so the result is not known: {error}", self.id()))
         })

@@ -21,8 +21,8 @@ use crate::common::text_input::values::warn_about;
 use crate::tool::ask::host;
 
 /// How long a member may take to become primary, and the pause before it is asked again.
-const TRANSFER: Duration = Duration::from_secs(15);
-const ASK_AGAIN: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
+const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// List, set, add, promote, demote, move or remove the members of a running set.
 ///
@@ -395,13 +395,13 @@ impl TransferArgs {
     pub(crate) fn run(self) -> ExitCode {
         let (id, mut asked) = (self.id, None::<Instant>);
         self.common.run("transfer", |set| {
-            set.wait(TRANSFER, |set| {
+            set.wait(TRANSFER_TIMEOUT, |set| {
                 let next = set.contact(id);
                 if next.as_ref().is_ok_and(|next| next.leads()) {
                     return Ok(Step::Done(()));
                 }
                 let primary = next.as_ref().map(|next| next.said.primary).ok();
-                if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+                if asked.is_none_or(|at| at.elapsed() >= TRANSFER_RETRY_INTERVAL) {
                     if !set.node(id)?.is_voting() {
                         return Err(format!("member {id} has no vote: promote it first"));
                     }

@@ -31,7 +31,7 @@ use crate::common::text_input::values::{duration, member_id};
 use crate::common::tls::TlsArgs;
 pub(crate) use skip::SkipArgs;
 
-const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The arguments that every command for a running set has.
 #[derive(Debug, clap::Args)]
@@ -40,7 +40,7 @@ struct Common {
     #[arg(value_name = "MEMBER")]
     member: String,
     /// Give up when a step takes longer than this, such as 30s or 10m. What was begun continues in the set.
-    #[arg(long, default_value = "10m", value_name = "TIME", value_parser = duration(Duration::from_millis(1)..=WEEK))]
+    #[arg(long, default_value = "10m", value_name = "TIME", value_parser = duration(Duration::from_millis(1)..=MAX_TIMEOUT))]
     timeout: Duration,
     /// Print one JSON object with "ok", and no progress.
     #[arg(long)]

@@ -7,19 +7,19 @@ use rsl_core::types::Node;
 
 use crate::tool::ask::{find, learn_address};
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const FORCE: &str = "--force makes the change all the same";
 
 /// Refuses unless the member runs at its new address, and only there.
 pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), String> {
     let id = new.id;
-    let (_, (status, announcement)) = find(&learn_address(new), PATIENCE).map_err(|why| {
+    let (_, (status, announcement)) = find(&learn_address(new), PROBE_TIMEOUT).map_err(|why| {
         format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE})")
     })?;
     if status.header.member != id {
         return Err(format!("member {} answers at the new address of member {id}", status.header.member));
     }
-    let ours = find(&learn_address(primary), PATIENCE).ok().and_then(|(_, (_, own))| own?.claim.settled);
+    let ours = find(&learn_address(primary), PROBE_TIMEOUT).ok().and_then(|(_, (_, own))| own?.claim.settled);
     let theirs = announcement.and_then(|own| own.claim.settled);
     if let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) {
         return Err(format!(
@@ -38,7 +38,7 @@ pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), S
     // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
     let process = announcement.map(|own| own.incarnation);
     let at_old =
-        find(&learn_address(old), PATIENCE).ok().filter(|(_, (status, _))| status.header.member == id);
+        find(&learn_address(old), PROBE_TIMEOUT).ok().filter(|(_, (status, _))| status.header.member == id);
     if at_old.is_some_and(|(_, (_, other))| process.is_none() || other.map(|own| own.incarnation) != process)
     {
         return Err(format!(

@@ -12,10 +12,10 @@ use crate::common::output;
 use crate::tool::ask::{for_all, learn_address};
 
 /// The pause between two polls, and between two lines of progress.
-const LOOK: Duration = Duration::from_millis(100);
-const PROGRESS: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest wait for a primary.
-pub(super) const ELECTION: Duration = Duration::from_secs(30);
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The roles in a status response [WIRE-96].
 pub(super) const PRIMARY: u32 = 1;
@@ -178,7 +178,7 @@ impl Set {
 
     /// Waits for a primary of the newest configuration, whichever library it runs.
     pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
-        self.wait(ELECTION, |set| {
+        self.wait(ELECTION_TIMEOUT, |set| {
             // The last known primary is asked first, which avoids waiting for members that are down.
             if let Some(last) = set
                 .contact(set.led)
@@ -210,7 +210,7 @@ impl Set {
 
     /// Sends a request to the primary, and repeats it if the primary changes.
     pub(super) fn command_primary(&mut self, request: &Request) -> Result<(), String> {
-        self.wait(ELECTION, |set| {
+        self.wait(ELECTION_TIMEOUT, |set| {
             let primary = set.primary()?;
             primary
                 .entrance_for(request)
@@ -234,13 +234,13 @@ impl Set {
                 Step::Waits(why) if begun.elapsed() >= limit => {
                     return Err(format!("after {} s: {why}", limit.as_secs_f64()));
                 }
-                Step::Waits(why) if shown.elapsed() >= PROGRESS => {
+                Step::Waits(why) if shown.elapsed() >= PROGRESS_INTERVAL => {
                     self.progress(format_args!("waiting: {why}"));
                     shown = Instant::now();
                 }
                 Step::Waits(_) => {}
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

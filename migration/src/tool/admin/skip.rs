@@ -15,8 +15,8 @@ use serde_json::json;
 use super::{Done, finish, line, member_id};
 
 /// How long `rsl skip` waits for a restarted member to crash again and unlock its directory, and the pause between two attempts.
-const PATIENCE: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Skip a command that ends every member of a service on `Replicated`.
 ///
@@ -72,7 +72,7 @@ impl SkipArgs {
 
     /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which then crashes again.
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
-        let (until, has_ended) = (Instant::now() + PATIENCE, || {
+        let (until, has_ended) = (Instant::now() + LOCK_TIMEOUT, || {
             read_execution(&OsDisk, &self.directory).is_ok_and(|note| note.unfinished.is_some())
         });
         loop {
@@ -80,7 +80,7 @@ impl SkipArgs {
                 Err(error)
                     if error.kind() == ErrorKind::ResourceBusy && has_ended() && Instant::now() < until =>
                 {
-                    std::thread::sleep(PAUSE)
+                    std::thread::sleep(LOCK_RETRY_INTERVAL)
                 }
                 ordered => return ordered,
             }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 type Handle = Replicated<OnDisk<Queue>>;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The bytes of a job that fills the queue, and how many writers add them.
 const JOB: usize = 16_000;
 const FILLERS: usize = 32;
@@ -37,7 +37,7 @@ async fn fill(queue: &Handle, mib: usize) {
         let (queue, add) = (queue.clone(), Command::Add("x".repeat(JOB)));
         writers.spawn(async move {
             for number in 1..=(mib << 20).div_ceil(JOB * FILLERS) as u64 {
-                queue.write_once_anywhere(RequestId { client, number }, &add, PATIENCE).await.unwrap();
+                queue.write_once_anywhere(RequestId { client, number }, &add, WRITE_TIMEOUT).await.unwrap();
             }
         });
     }
@@ -57,7 +57,7 @@ async fn writes_during(queue: &Handle, other: impl Future<Output = ()>) -> Strin
             let (queue, sender) = (queue.clone(), sender.clone());
             // A `JoinSet` would keep every task, which would count as memory of the member.
             runtime.spawn(async move {
-                let answer = queue.write_anywhere(&Command::Add("x".repeat(100)), PATIENCE).await;
+                let answer = queue.write_anywhere(&Command::Add("x".repeat(100)), WRITE_TIMEOUT).await;
                 sender.send((answer.is_err(), due.elapsed())).unwrap();
             });
         }
@@ -91,7 +91,7 @@ async fn serve(id: &str) -> StoreResult<()> {
             "lead" => while !queue.transfer_leadership_to(member(id).id()).await {},
             "serve" => {
                 queue.ready().await?;
-                queue.write_anywhere(&Command::Add(String::new()), PATIENCE).await?;
+                queue.write_anywhere(&Command::Add(String::new()), WRITE_TIMEOUT).await?;
             }
             "write" => answer = writes_during(&queue, sleep(USUAL)).await,
             "write briefly" => answer = writes_during(&queue, sleep(Duration::from_millis(1800))).await,

@@ -13,7 +13,7 @@ use crate::wire::admin::{Request, read_frame};
 use crate::wire::learn::MAX_REQUEST;
 
 /// The longest wait for a tool to send or take bytes.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Further connections are closed at once.
 pub(super) const MAX_CONNECTIONS: usize = 16;
 /// The pause after a connection could not be accepted, as for a lack of descriptors.
@@ -52,7 +52,7 @@ impl Drop for LocalServer {
 fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>) {
     // Only its thread keeps a connection open, because a tool sees the end of a pipe when that is closed.
     let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
-    while let Some(stream) = listener.next(PATIENCE) {
+    while let Some(stream) = listener.next(IO_TIMEOUT) {
         open.extract_if(.., |(_, thread)| thread.is_finished()).for_each(|(_, thread)| drop(thread.join()));
         if open.len() >= MAX_CONNECTIONS {
             continue;

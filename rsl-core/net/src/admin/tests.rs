@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::local::{MAX_CONNECTIONS, PATIENCE};
+use super::local::{IO_TIMEOUT, MAX_CONNECTIONS};
 use super::pipe_note::{PREFIX, PipeNote};
 use super::{Caller, LocalServer, Way, ask, system};
 use crate::learn::{LearnSource, Segment};
@@ -59,14 +59,15 @@ fn start(path: &Path) -> io::Result<LocalServer> {
 }
 
 fn reach(path: &Path) -> io::Result<()> {
-    ask(Way::Socket(path), &Request::Check, PATIENCE).map(|(answer, _)| assert_eq!(answer, Answer::Done))
+    ask(Way::Socket(path), &Request::Check, IO_TIMEOUT).map(|(answer, _)| assert_eq!(answer, Answer::Done))
 }
 
 #[test]
 fn a_long_answer_arrives_whole_and_ends() {
     let (_directory, path) = place();
     let _server = start(&path).unwrap();
-    let (mut rest, mut bytes) = (ask(Way::Socket(&path), &Request::Backup, PATIENCE).unwrap().1, Vec::new());
+    let (mut rest, mut bytes) =
+        (ask(Way::Socket(&path), &Request::Backup, IO_TIMEOUT).unwrap().1, Vec::new());
     rest.read_to_end(&mut bytes).unwrap();
     assert!(bytes == backup(), "{} bytes", bytes.len());
 }
@@ -75,15 +76,15 @@ fn a_long_answer_arrives_whole_and_ends() {
 fn silent_tools_block_others_only_at_the_limit_and_only_for_a_while() {
     let (_directory, path) = place();
     let _server = start(&path).unwrap();
-    let connect = || system::connect(&path, 3 * PATIENCE).unwrap();
+    let connect = || system::connect(&path, 3 * IO_TIMEOUT).unwrap();
     let (mut silent, begun): (Vec<_>, _) =
         ((2..MAX_CONNECTIONS).map(|_| connect()).collect(), Instant::now());
     // These two are answered beside the silent ones, and then take nothing.
-    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &Request::Backup, PATIENCE / 2).unwrap());
-    assert!(reach(&path).is_err() && begun.elapsed() < PATIENCE, "one too many is closed at once");
+    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &Request::Backup, IO_TIMEOUT / 2).unwrap());
+    assert!(reach(&path).is_err() && begun.elapsed() < IO_TIMEOUT, "one too many is closed at once");
     assert!(silent.iter_mut().all(|stream| stream.read(&mut [0]).unwrap() == 0));
     while reach(&path).is_err() {
-        assert!(begun.elapsed() < 3 * PATIENCE);
+        assert!(begun.elapsed() < 3 * IO_TIMEOUT);
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -92,12 +93,12 @@ fn silent_tools_block_others_only_at_the_limit_and_only_for_a_while() {
 fn the_end_waits_for_no_tool_and_frees_the_path() {
     let (_directory, path) = place();
     let server = start(&path).unwrap();
-    let mut silent = system::connect(&path, PATIENCE).unwrap();
-    let _stuck = ask(Way::Socket(&path), &Request::Backup, PATIENCE).unwrap();
+    let mut silent = system::connect(&path, IO_TIMEOUT).unwrap();
+    let _stuck = ask(Way::Socket(&path), &Request::Backup, IO_TIMEOUT).unwrap();
     let begun = Instant::now();
     drop(server);
     assert_eq!(silent.read(&mut [0]).unwrap(), 0);
-    assert!(begun.elapsed() < PATIENCE / 2 && !path.exists());
+    assert!(begun.elapsed() < IO_TIMEOUT / 2 && !path.exists());
     let _next = start(&path).unwrap();
     reach(&path).unwrap();
 }

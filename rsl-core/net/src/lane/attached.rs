@@ -14,7 +14,7 @@ use crate::types::Instant;
 use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
 
 /// The time for the peer to answer an offer, and then for the first bytes on the lane.
-const PATIENCE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes read from or written to one lane before the next connection is served.
 const BUDGET: usize = 1024 * 1024;
 
@@ -74,7 +74,7 @@ impl Attached {
             lane,
             state,
             greeting,
-            deadline: now + PATIENCE,
+            deadline: now + HANDSHAKE_TIMEOUT,
             decoder,
             written: 0,
             unconfirmed: VecDeque::new(),
@@ -93,7 +93,7 @@ impl Attached {
             return Ok(());
         }
         self.lane.connect(peer)?;
-        (self.state, self.deadline) = (State::Greeted, now + PATIENCE);
+        (self.state, self.deadline) = (State::Greeted, now + HANDSHAKE_TIMEOUT);
         self.greet()
     }
 

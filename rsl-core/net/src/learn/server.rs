@@ -25,7 +25,7 @@ use crate::types::{Decree, MemberId};
 use crate::wire::{Header, admin};
 
 /// The longest wait for the connection threads when the server stops.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Settings of the learn server.
 #[derive(Clone, Debug)]
@@ -279,7 +279,7 @@ impl Drop for LearnServer {
             // already closed.
             drop(served.stream.shutdown(Shutdown::Both));
         }
-        let end = Instant::now() + STOP_PATIENCE;
+        let end = Instant::now() + STOP_TIMEOUT;
         while !served.is_empty() && !self.shared.idle.wait_until(&mut served, end).timed_out() {}
         let have_ended = served.is_empty();
         drop(served);

@@ -26,7 +26,7 @@ use rsl_core_protocol::format::{Record, RecordStream};
 use test_support::until;
 
 /// The longest wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A timeout that must not expire in a test.
 const NEVER: Duration = Duration::from_secs(600);
 
@@ -101,7 +101,7 @@ fn serve(settings: LearnSettings, source: Source) -> (LearnServer, Arc<Source>) 
 }
 
 fn timeouts() -> LearnTimeouts {
-    LearnTimeouts { connect: PATIENCE, send: PATIENCE, receive: PATIENCE }
+    LearnTimeouts { connect: TEST_TIMEOUT, send: TEST_TIMEOUT, receive: TEST_TIMEOUT }
 }
 
 fn fetch(server: &LearnServer, request: &Message) -> io::Result<Vec<u8>> {
@@ -115,7 +115,7 @@ fn fetch(server: &LearnServer, request: &Message) -> io::Result<Vec<u8>> {
 fn raw(server: &LearnServer, bytes: &[u8]) -> (Vec<u8>, Duration) {
     let started = Instant::now();
     let mut stream = TcpStream::connect(server.local_address()).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.write_all(bytes).unwrap();
     let mut answer = Vec::new();
     match stream.read_to_end(&mut answer) {
@@ -247,7 +247,7 @@ fn slow_receivers_are_given_up() {
         let mut read = |most| std::io::copy(&mut stream.by_ref().take(most), &mut std::io::sink());
         drop(read(1000));
         while server.connections() > 0 {
-            assert!(started.elapsed() < PATIENCE);
+            assert!(started.elapsed() < TEST_TIMEOUT);
             std::thread::sleep(Duration::from_millis(10));
             if reads {
                 // This is far below the rate that would complete the transfer in time.
@@ -339,7 +339,7 @@ fn the_client_sends_one_bare_message() {
         open(address, &Message::FetchVotes(header), timeouts(), &LearnCanceller::default()).unwrap();
     let expected = "03003400000000000000000000 00cefa0df00800 0200000000000000 6500000000000000 01000000 07000000 \
                     0100000000000000";
-    assert_eq!(hex::encode(receiver.recv_timeout(PATIENCE).unwrap()), expected.replace(' ', ""));
+    assert_eq!(hex::encode(receiver.recv_timeout(TEST_TIMEOUT).unwrap()), expected.replace(' ', ""));
     thread.join().unwrap();
     assert_eq!(stream.read(&mut [0]).unwrap(), 0);
 }
@@ -370,7 +370,7 @@ fn clients_do_not_wait_for_ever() {
         canceller.cancel();
     });
     assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
-    assert!(started.elapsed() < PATIENCE, "not after the receive timeout");
+    assert!(started.elapsed() < TEST_TIMEOUT, "not after the receive timeout");
     later.join().unwrap();
     drop(stream);
     thread.join().unwrap();
@@ -391,7 +391,7 @@ fn a_dripping_server_is_given_up() {
     let started = Instant::now();
     let error = io::copy(&mut stream, &mut io::sink()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-    assert!(started.elapsed() < PATIENCE);
+    assert!(started.elapsed() < TEST_TIMEOUT);
     drop(stream);
     thread.join().unwrap();
 

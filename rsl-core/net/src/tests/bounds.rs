@@ -37,7 +37,7 @@ fn the_backlog_is_long() {
     let address = host.address().into();
     // Non-members may not open this many connections.
     host.net.set_peers(1, &[node(2, SocketAddrV4::new(ip(1), 1))]);
-    let connect = |_| TcpStream::connect_timeout(&address, PATIENCE).unwrap();
+    let connect = |_| TcpStream::connect_timeout(&address, TEST_TIMEOUT).unwrap();
     let clients: Vec<TcpStream> = (0..400).map(connect).collect();
     host.until("all of them", |host| host.net.stats().inbound == 400);
     drop(clients);

@@ -216,7 +216,7 @@ fn the_older_connection_of_an_address_wins() {
     let mut new = TcpStream::connect(address).unwrap();
     let accepted = mio::net::TcpStream::from_std(other.accept().unwrap().0);
     host.net.admit(host.now(), accepted, remote);
-    new.set_read_timeout(Some(PATIENCE)).unwrap();
+    new.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     assert_eq!(new.read(&mut [0]).unwrap(), 0, "closed at once");
     assert_eq!((host.net.stats().refused, host.net.stats().inbound), (1, 1));
     old.write_all(&packet(&query(2))).unwrap();

@@ -30,7 +30,7 @@ use crate::types::{Ballot, Decree, Instant, MemberId, Node, ProtocolVersion};
 use crate::wire::{Header, Message, Vote, VoteContent, encode_packet};
 
 /// The longest wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A pause that is long enough for unexpected loopback traffic to arrive.
 const QUIET: Duration = Duration::from_millis(60);
 /// More bytes than the buffers of a connection to a test socket can hold.
@@ -111,9 +111,9 @@ impl Host {
         }
     }
 
-    /// Runs turns until `done` returns true. Fails after [`PATIENCE`].
+    /// Runs turns until `done` returns true. Fails after [`TEST_TIMEOUT`].
     fn until(&mut self, what: &str, mut done: impl FnMut(&mut Host) -> bool) {
-        let end = std::time::Instant::now() + PATIENCE;
+        let end = std::time::Instant::now() + TEST_TIMEOUT;
         while !done(self) {
             assert!(std::time::Instant::now() < end, "in vain: {what}; {:?}", self.net.stats());
             self.turn();
@@ -158,7 +158,7 @@ fn client_from(host: &Host, ip: Ipv4Addr) -> TcpStream {
     let socket = socket(ip);
     socket.connect(&host.address().into()).unwrap();
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
@@ -199,7 +199,7 @@ fn accept(host: &mut Host, listener: &TcpListener) -> TcpStream {
     });
     let stream = accepted.unwrap().0;
     stream.set_nonblocking(false).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream
 }
 

@@ -186,8 +186,8 @@ fn the_learn_port_speaks_with_openssl() {
 
         let (mut server, address) = fixture.server(ip(67));
         server.write(&expected);
-        let timeouts = LearnTimeouts { connect: PATIENCE, send: PATIENCE, receive: PATIENCE };
-        let end = std::time::Instant::now() + PATIENCE;
+        let timeouts = LearnTimeouts { connect: TEST_TIMEOUT, send: TEST_TIMEOUT, receive: TEST_TIMEOUT };
+        let end = std::time::Instant::now() + TEST_TIMEOUT;
         let (response, _) = loop {
             // The program needs a moment until it listens.
             match status_with(address, &query(1), timeouts, &fixture.ours) {

@@ -61,9 +61,9 @@ impl Pair {
         self.until("the vote", |pair| pair.other.messages.iter().any(|(_, message)| *message == vote));
     }
 
-    /// Runs turns until `done` returns true. Fails after [`PATIENCE`].
+    /// Runs turns until `done` returns true. Fails after [`TEST_TIMEOUT`].
     pub(super) fn until(&mut self, what: &str, done: impl Fn(&Pair) -> bool) {
-        let end = std::time::Instant::now() + PATIENCE;
+        let end = std::time::Instant::now() + TEST_TIMEOUT;
         while !done(self) {
             assert!(std::time::Instant::now() < end, "in vain: {what}");
             self.turn();

@@ -14,7 +14,7 @@ fn three_services_ask_and_answer() {
         host.send(Destination::AllPeers, &vote(u64::from(own.rsl_port), 100));
     }
     let mut answers = 0;
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = std::time::Instant::now() + TEST_TIMEOUT;
     while answers < 6 {
         assert!(std::time::Instant::now() < end, "{answers} answers");
         for host in &mut hosts {

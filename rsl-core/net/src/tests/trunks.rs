@@ -42,7 +42,7 @@ fn pair(last: u8, processes: [&Process; 2], tls: Option<[Tls; 2]>) -> Pair {
 
 /// Sends votes until both ends have this many open lanes.
 fn until_lanes(pair: &mut Pair, count: usize) {
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = std::time::Instant::now() + TEST_TIMEOUT;
     while pair.open_lanes() != (count, count) {
         assert!(std::time::Instant::now() < end, "{:?}", pair.open_lanes());
         pair.send(1);

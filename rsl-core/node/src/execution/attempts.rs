@@ -13,7 +13,7 @@ use crate::types::Instant;
 /// The pause between two rounds over the sources.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
-const EARLIER_RELEASE: Duration = Duration::from_secs(300);
+const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a source that sends keep-alives may take for its next piece, before a primary is asked to pause for a copy too.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 /// The maximum number of stalled sources that are remembered.
@@ -140,7 +140,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
         for (at, attempt) in self.running.iter().enumerate() {
             let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);
             let may_stay = is_oldest && !attempt.watch.is_kept_alive();
-            let patience = if may_stay { self.timeout.max(EARLIER_RELEASE) } else { self.timeout };
+            let patience = if may_stay { self.timeout.max(EARLIER_RELEASE_TIMEOUT) } else { self.timeout };
             if now.since(attempt.heard_at) >= patience {
                 attempt.watch.end_as_silent();
             }

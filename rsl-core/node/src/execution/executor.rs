@@ -9,7 +9,7 @@ use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Vote;
 
 /// Committed votes that are only on disk are read back in portions of this many bytes [PROTO-135].
-const READ_BACK: u64 = 1 << 20;
+const READ_BACK_BYTES: u64 = 1 << 20;
 
 /// Calls the application of a node.
 #[derive(Clone, Copy)]
@@ -157,7 +157,7 @@ impl Executor<'_> {
     /// damaged then, so the promises in it cannot be trusted [HARD-376] [V7-47].
     fn read_back(&self, first: Decree, last: Decree, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
         let is_other = |vote: &&Vote| self.state.history.lock().contradicts(vote);
-        let read = disk.read_votes(first, last, READ_BACK).map_err(|error| error.to_string()).and_then(
+        let read = disk.read_votes(first, last, READ_BACK_BYTES).map_err(|error| error.to_string()).and_then(
             |votes| match (votes.first().map(Vote::decree), votes.iter().find(is_other).map(Vote::decree)) {
                 (found, _) if found != Some(first) => Err("the vote is not in the log".to_owned()),
                 (_, Some(other)) => {

@@ -9,7 +9,7 @@ use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
 /// While votes are being fetched, execution stays at most this many bytes behind the newest one.
-const READ_AHEAD: u64 = 4 << 20;
+const READ_AHEAD_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
 enum Job {
@@ -306,7 +306,7 @@ impl ExecutionOrder {
         }
         // Only decrees wait for the engine: its decision on a checkpoint may need a question that is queued after a notification.
         let is_near = self.reads_ahead
-            && self.bytes < self.limit.min(READ_AHEAD)
+            && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
         let waits = self.hold || self.asked.is_some() || is_near;
         // A state on disk must not get ahead of the log, because a restart would refuse it.

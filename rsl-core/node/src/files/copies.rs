@@ -14,9 +14,9 @@ use rsl_core_storage::{CopyRequest, OpenMode, PartialCopy, PublishError, continu
 use super::Files;
 
 /// How long the source keeps a checkpoint after a transfer of it was interrupted.
-const KEPT: Duration = Duration::from_secs(120);
+const RESUME_WINDOW: Duration = Duration::from_secs(120);
 /// The member id in the ballot that marks a request to resume a copy. The ballot number and the configuration hold the offset.
-const RESUMES: &str = "RSLresume";
+const RESUME_MARKER: &str = "RSLresume";
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
@@ -69,7 +69,7 @@ impl Files {
         };
         let [a, b, c, d, high @ ..] = partial.offset.to_le_bytes();
         request.ballot =
-            Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUMES.parse().unwrap_or(MemberId::EMPTY));
+            Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUME_MARKER.parse().unwrap_or(MemberId::EMPTY));
         (request.decree, request.configuration) = (partial.decree, u32::from_le_bytes(high));
         found
     }
@@ -122,7 +122,7 @@ impl Files {
 
     /// For a request that resumes a copy: the bytes to send first, and the offset in the checkpoint from which the rest follows.
     pub fn rest_for(&self, request: &Header) -> Option<([u8; 16], u64)> {
-        let is_asked = request.ballot.member.as_bytes() == RESUMES.as_bytes()
+        let is_asked = request.ballot.member.as_bytes() == RESUME_MARKER.as_bytes()
             && Some(request.decree) <= self.current_checkpoint();
         let file = is_asked.then(|| {
             self.directory.disk().open(&self.checkpoint_path(request.decree), OpenMode::Read).ok()
@@ -135,7 +135,7 @@ impl Files {
         let (mut lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
         let (running, until) = lent.entry(decree).or_default();
         *running = if news == Sending::Begins { *running + 1 } else { running.saturating_sub(1) };
-        *until = if news == Sending::Broken { now + KEPT } else { Duration::ZERO };
+        *until = if news == Sending::Broken { now + RESUME_WINDOW } else { Duration::ZERO };
         lent.retain(|_, (running, until)| *running > 0 || *until > now);
     }
 

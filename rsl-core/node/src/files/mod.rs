@@ -40,7 +40,7 @@ use rsl_core_storage::{
 };
 
 /// There is no current checkpoint.
-const NONE: u64 = u64::MAX;
+const NO_CHECKPOINT: u64 = u64::MAX;
 
 /// The files of a replica. Any thread may use them.
 #[derive(Debug)]
@@ -154,7 +154,7 @@ impl Files {
             let name = FileName::Checkpoint(decree);
             Some((decree, listing.size(name), UNIX_EPOCH.checked_add(listing.modified(name)?)?))
         });
-        let checkpoint = AtomicU64::new(checkpoint.map_or(NONE, |decree| decree.0));
+        let checkpoint = AtomicU64::new(checkpoint.map_or(NO_CHECKPOINT, |decree| decree.0));
         let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
         Files {
             copies: copies::Copies::new(directory.partial_copy()),
@@ -196,13 +196,13 @@ impl Files {
 
     /// Records a published checkpoint. It becomes the current one if it is newer.
     pub fn set_checkpoint(&self, decree: Decree) {
-        let newer = |known: u64| (known == NONE || decree.0 > known).then_some(decree.0);
+        let newer = |known: u64| (known == NO_CHECKPOINT || decree.0 > known).then_some(decree.0);
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
     }
 
     /// The checkpoint that other replicas may copy.
     pub fn current_checkpoint(&self) -> Option<Decree> {
-        Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NONE).map(Decree)
+        Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NO_CHECKPOINT).map(Decree)
     }
 
     /// Whether other replicas may copy the checkpoint of this decree.

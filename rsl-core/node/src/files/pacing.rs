@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The shortest sleeps for a rate limit, and for yielding to the log. Shorter delays accumulate.
-const PAUSE: Duration = Duration::from_millis(5);
+const SHORTEST_RATE_PAUSE: Duration = Duration::from_millis(5);
 const SHORTEST_YIELD: Duration = Duration::from_millis(1);
 /// The longest sleep for yielding to the log, because a shutdown may have to wait for it.
 const LONGEST_YIELD: Duration = Duration::from_millis(100);
@@ -125,7 +125,7 @@ impl<'a, T> RateLimited<'a, T> {
             // Idle time does not allow a higher rate later.
             self.started += elapsed - due;
         }
-        if self.rate > 0 && ahead >= PAUSE {
+        if self.rate > 0 && ahead >= SHORTEST_RATE_PAUSE {
             self.timer.sleep(ahead);
         }
     }
@@ -202,7 +202,7 @@ mod tests {
         RateLimited::new(&bytes[..], rate, &timer).read_to_end(&mut read).unwrap();
         assert_eq!(read, bytes);
         // The first part after the pause is free, and each stream may end with a pause that is not taken yet.
-        assert!(timer.elapsed() >= Duration::from_millis(790) - 2 * PAUSE);
+        assert!(timer.elapsed() >= Duration::from_millis(790) - 2 * SHORTEST_RATE_PAUSE);
         let mut writer = RateLimited::new(Vec::new(), 0, &timer);
         writer.write_all(&bytes).unwrap();
         assert!(timer.elapsed() <= Duration::from_millis(790));

@@ -13,7 +13,7 @@ use rsl_core_protocol::format::ReadAt;
 use rsl_core_storage::DiskFile;
 
 /// The number of bytes that are released at a time.
-const STEP: u64 = 512 << 10;
+const RELEASE_BYTES: u64 = 512 << 10;
 
 pub(super) struct ReadOnce {
     file: Arc<dyn DiskFile>,
@@ -38,9 +38,9 @@ impl ReadAt for ReadOnce {
             return Err(io::Error::other("this part of the copy was read before, and is gone"));
         }
         pacer.pause();
-        while *released + STEP <= offset {
-            self.file.discard(*released, STEP);
-            *released += STEP;
+        while *released + RELEASE_BYTES <= offset {
+            self.file.discard(*released, RELEASE_BYTES);
+            *released += RELEASE_BYTES;
             pacer.pause();
         }
         self.file.read_at(offset, into)
@@ -81,9 +81,12 @@ mod tests {
             file.read_at(offset, &mut byte).ok().map(|_| byte[0])
         };
         assert_eq!(
-            [0, 0, 2 * STEP + 5, 2 * STEP - 1].map(|at| byte_at(&once, at)),
+            [0, 0, 2 * RELEASE_BYTES + 5, 2 * RELEASE_BYTES - 1].map(|at| byte_at(&once, at)),
             [Some(7), Some(7), Some(7), None]
         );
-        assert_eq!([2 * STEP - 1, 2 * STEP].map(|at| byte_at(&*file, at)), [Some(0), Some(7)]);
+        assert_eq!(
+            [2 * RELEASE_BYTES - 1, 2 * RELEASE_BYTES].map(|at| byte_at(&*file, at)),
+            [Some(0), Some(7)]
+        );
     }
 }

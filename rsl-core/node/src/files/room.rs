@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use super::Files;
 
 /// The free space is checked after this many bytes of a checkpoint.
-const STEP: usize = 1 << 20;
+const SPACE_CHECK_BYTES: usize = 1 << 20;
 
 /// The free space that a replica keeps with log files of this size.
 pub fn reserve_for(max_log_len: u64) -> u64 {
@@ -27,7 +27,7 @@ impl Files {
 
     /// Wraps the stream of a checkpoint, whose size is not known in advance, so that it frees space as the bytes pass.
     pub(super) fn making_room<T>(&self, stream: T) -> MakingRoom<'_, T> {
-        MakingRoom { stream, files: self, unchecked: STEP }
+        MakingRoom { stream, files: self, unchecked: SPACE_CHECK_BYTES }
     }
 }
 
@@ -40,7 +40,7 @@ pub(super) struct MakingRoom<'a, T> {
 impl<T> MakingRoom<'_, T> {
     fn count(&mut self, bytes: usize) {
         self.unchecked += bytes;
-        if self.unchecked >= STEP {
+        if self.unchecked >= SPACE_CHECK_BYTES {
             self.unchecked = 0;
             // A checkpoint may use the reserve: once it is complete, the previous checkpoint and the older logs can be deleted.
             self.files.make_room(bytes as u64);

@@ -12,7 +12,7 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_storage::{CheckpointReader, DiskFile, Listing, OpenMode};
 
 /// How fast the files are read, in bytes per second.
-const RATE: u64 = 8 << 20;
+const SCRUB_RATE: u64 = 8 << 20;
 
 /// When the files are read next.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl ReadAt for Slow<'_> {
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read_at(offset, into)?;
-        let mut left = Duration::from_secs(1).mul_f64(count as f64 / RATE as f64);
+        let mut left = Duration::from_secs(1).mul_f64(count as f64 / SCRUB_RATE as f64);
         while !left.is_zero() && (self.is_running)() {
             // The pause for a long record is split, so that a shutdown does not wait for all of it.
             let pause = left.min(Duration::from_millis(100));
@@ -104,7 +104,7 @@ impl Files {
     fn check_checkpoint(&self, is_running: &dyn Fn() -> bool, decree: Decree) -> Result<(), String> {
         let Ok(file) = self.open_from_device(FileName::Checkpoint(decree)) else { return Ok(()) };
         let reader = CheckpointReader::new(file).map_err(|error| error.to_string())?;
-        let mut slow = RateLimited::new(reader, RATE, &*self.timer);
+        let mut slow = RateLimited::new(reader, SCRUB_RATE, &*self.timer);
         let mut piece = vec![0; 64 << 10];
         while is_running() && slow.read(&mut piece).map_err(|error| error.to_string())? > 0 {}
         Ok(())

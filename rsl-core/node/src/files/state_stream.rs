@@ -10,14 +10,14 @@ use rsl_core_protocol::wire::Checksum;
 use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE};
 
 /// The longest piece.
-const PIECE: usize = 256 << 10;
+const MAX_PIECE_LEN: usize = 256 << 10;
 
 /// Sends what `state` writes. Each piece is one write.
 pub fn send_state(
     into: &mut dyn Write,
     state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut pieces = BufWriter::with_capacity(PIECE, Pieces { into, sum: Checksum::new() });
+    let mut pieces = BufWriter::with_capacity(MAX_PIECE_LEN, Pieces { into, sum: Checksum::new() });
     state(&mut pieces)?;
     pieces.into_inner().map_err(io::IntoInnerError::into_error)?.put(&[])
 }
@@ -40,7 +40,7 @@ impl Pieces<'_> {
 
 impl Write for Pieces<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = &bytes[..bytes.len().min(PIECE)];
+        let piece = &bytes[..bytes.len().min(MAX_PIECE_LEN)];
         if !piece.is_empty() {
             self.put(piece)?;
         }
@@ -78,7 +78,7 @@ impl Watch {
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the copy of the state is damaged");
         loop {
             let length = u32::from_le_bytes(self.skip_keep_alives(from)?) as usize;
-            piece.resize(Some(length).filter(|length| *length <= PIECE).ok_or_else(damaged)?, 0);
+            piece.resize(Some(length).filter(|length| *length <= MAX_PIECE_LEN).ok_or_else(damaged)?, 0);
             from.read_exact(&mut piece)?;
             sum.update(&piece);
             if from.read_u64::<LE>()? != sum.value() {
@@ -125,7 +125,7 @@ mod tests {
             let mut state = Vec::new();
             receive_state(&mut &sent[..], &mut state).map(|()| state).ok()
         };
-        for length in [0, 5, 2 * PIECE + 1] {
+        for length in [0, 5, 2 * MAX_PIECE_LEN + 1] {
             let (state, mut sent) = (vec![7; length], Vec::new());
             send_state(&mut sent, |into| into.write_all(&state)).unwrap();
             assert_eq!(received(&sent), Some(state));

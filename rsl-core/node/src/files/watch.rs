@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use rsl_core_protocol::wire::admin::KEEP_ALIVE;
 
 /// A copy has made progress when it has grown by this many bytes.
-const STEP: u64 = 16 << 10;
+const PROGRESS_STEP_BYTES: u64 = 16 << 10;
 
 /// One attempt of [`Attempts`](crate::Attempts).
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl Watch {
     /// The progress of the copy without keep-alives, in steps of 16 KiB.
     pub fn steps(&self) -> u64 {
         let keep_alives = self.keep_alives.load(SeqCst) * KEEP_ALIVE.len() as u64;
-        self.arrived().saturating_sub(keep_alives) / STEP
+        self.arrived().saturating_sub(keep_alives) / PROGRESS_STEP_BYTES
     }
 
     pub(crate) fn end_as_silent(&self) {

@@ -13,7 +13,7 @@ use crate::storage::Whereabouts;
 use crate::types::{Decree, Instant, RareBranch};
 
 /// The time between two checks of the files: normally, while an operator may vouch, and while the application makes progress.
-const INTERVAL: Duration = Duration::from_millis(1500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -74,8 +74,9 @@ impl FileWatch {
         let has_news = self.noted_at.is_none_or(|at| now.since(at) >= NOTE_INTERVAL)
             && cx.state.service.breadcrumb.has_news();
         let awaits_word = || !cx.marks.is_vouched && (cx.core.must_relearn() || identity.is_adrift(&cx.core));
-        let is_wanted =
-            (is_periodic && since >= INTERVAL) || has_news || (since >= VOUCH_INTERVAL && awaits_word());
+        let is_wanted = (is_periodic && since >= CHECK_INTERVAL)
+            || has_news
+            || (since >= VOUCH_INTERVAL && awaits_word());
         if is_wanted && !self.is_looking && !cx.marks.are_unwritten() {
             (self.looked_at, self.is_looking, cx.marks.has_used_word) = (now, true, false);
             self.noted_at = has_news.then_some(now).or(self.noted_at);

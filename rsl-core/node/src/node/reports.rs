@@ -24,7 +24,7 @@ pub(super) struct Reports {
 }
 
 /// A member of this release identifies itself within this time. Until then it looks like a legacy member.
-const FIRST_MESSAGES: Duration = Duration::from_secs(10);
+const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
 
 impl Reports {
     /// Reports that a legacy member is connected although the set has several votes in flight.
@@ -32,7 +32,7 @@ impl Reports {
         let since = *self.excluded_since.get_or_insert(now);
         if !is_excluded {
             self.excluded_since = None;
-        } else if now.since(since) >= FIRST_MESSAGES
+        } else if now.since(since) >= LEGACY_ALERT_DELAY
             && self.said.allows(now, ("legacy member", MemberId::EMPTY)).is_some()
         {
             tracing::error!(

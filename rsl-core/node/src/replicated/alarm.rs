@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::{Kind, Time};
 
 /// The longest pause between two polls, because the clock may be set meanwhile.
-const LONGEST: Duration = Duration::from_secs(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the next request, unless the application names another time.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When the application wants a batch, and the time of its last batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,11 +29,13 @@ impl Alarm {
     /// Returns the request to submit, if any, and the pause before the next poll. A new leader polls at once. If the request is refused or
     /// lost, a later poll returns another. `now` is [the time for a request](crate::ServiceState::time).
     pub fn poll(&self, now: Option<Time>, is_leader: bool) -> (Option<Bytes>, Duration) {
-        let Some(now) = now else { return (None, if is_leader { AGAIN } else { LONGEST }) };
+        let Some(now) = now else {
+            return (None, if is_leader { RETRY_INTERVAL } else { MAX_POLL_INTERVAL });
+        };
         match self.at.filter(|_| is_leader) {
-            Some(at) if at <= now.max(self.reached) => (Some(Kind::Alarm.bare(Some(now))), AGAIN),
-            Some(at) => (None, LONGEST.min(Duration::from_micros(at.0 - now.0))),
-            None => (None, LONGEST),
+            Some(at) if at <= now.max(self.reached) => (Some(Kind::Alarm.bare(Some(now))), RETRY_INTERVAL),
+            Some(at) => (None, MAX_POLL_INTERVAL.min(Duration::from_micros(at.0 - now.0))),
+            None => (None, MAX_POLL_INTERVAL),
         }
     }
 }
@@ -45,11 +47,11 @@ mod tests {
     #[test]
     fn the_leader_submits_when_its_clock_or_the_log_has_reached_the_alarm() {
         let mut alarm = Alarm::default();
-        let due = |now| (Some(Kind::Alarm.bare(Some(Time(now)))), AGAIN);
+        let due = |now| (Some(Kind::Alarm.bare(Some(Time(now)))), RETRY_INTERVAL);
         assert!(alarm.update(Alarm { at: Some(Time(10)), reached: Time(1) }));
         assert_eq!(alarm.poll(Some(Time(7)), true), (None, Duration::from_micros(3)));
         assert_eq!(alarm.poll(Some(Time(10)), true), due(10));
-        assert_eq!(alarm.poll(Some(Time(10)), false), (None, LONGEST));
+        assert_eq!(alarm.poll(Some(Time(10)), false), (None, MAX_POLL_INTERVAL));
         assert!(!alarm.update(Alarm { reached: Time(10), ..alarm }));
         assert_eq!(alarm.poll(Some(Time(7)), true), due(7));
     }

@@ -18,9 +18,9 @@ const MAX_ANSWER_BYTES: usize = 16 << 20;
 /// The maximum number of forgotten clients whose last request number is kept.
 const MAX_FORGOTTEN: usize = 1_000_000;
 /// The length field of an unknown answer in a checkpoint.
-const UNKNOWN: u64 = u64::MAX;
+const UNKNOWN_ANSWER: u64 = u64::MAX;
 /// The length field that marks the record of an idempotency key in the notes of a store.
-const OF_KEY: u64 = u64::MAX - 1;
+const KEY_RECORD: u64 = u64::MAX - 1;
 
 /// The first bytes of a checkpoint while no client is forgotten. Every release reads it.
 const MAGIC: &[u8; 8] = b"RSLAPP01";
@@ -160,7 +160,7 @@ impl Clients {
     pub(super) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let (client, number, length) =
             (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
-        if length == OF_KEY {
+        if length == KEY_RECORD {
             return self.read_key([client, number], from);
         }
         // The answer may be above the limit.
@@ -317,20 +317,20 @@ pub(super) fn write_key(
     answer: Option<&[u8]>,
     into: &mut dyn Write,
 ) -> io::Result<()> {
-    let numbers = [first, second, OF_KEY, retention, memory, fingerprint, time.0];
+    let numbers = [first, second, KEY_RECORD, retention, memory, fingerprint, time.0];
     into.write_all(numbers.map(u64::to_le_bytes).as_flattened())?;
     write_bytes(answer, into)
 }
 
 /// Writes an answer after its length.
 pub(super) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Result<()> {
-    into.write_u64::<LE>(bytes.map_or(UNKNOWN, |bytes| bytes.len() as u64))?;
+    into.write_u64::<LE>(bytes.map_or(UNKNOWN_ANSWER, |bytes| bytes.len() as u64))?;
     into.write_all(bytes.unwrap_or_default())
 }
 
 /// Reads an answer of this length, and keeps at most `most` bytes of it.
 pub(super) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
-    if length == UNKNOWN {
+    if length == UNKNOWN_ANSWER {
         return Ok(None);
     }
     // The buffer grows as bytes arrive, so that a wrong length reserves no memory.

@@ -19,10 +19,10 @@ use super::rules::TooOld;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
-use crate::shared::{Agreement, DIGESTS, ServiceState};
+use crate::shared::{Agreement, MAX_DIGESTS, ServiceState};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
-const ANSWERS: u32 = 128;
+const ANSWERS_PER_RELEASE: u32 = 128;
 
 /// A member skips digests rather than spend more than this fraction (1/n) of its time on them, as it would in a replay.
 const DIGEST_SHARE: u32 = 10;
@@ -155,7 +155,7 @@ impl<A: Application> Core<A> {
             count += 1;
             callers.hold(done);
             // A state on disk releases no answer early, because its transaction may still fail.
-            if count % ANSWERS == 0 && !self.is_on_disk() {
+            if count % ANSWERS_PER_RELEASE == 0 && !self.is_on_disk() {
                 callers.release();
             }
         };
@@ -282,7 +282,7 @@ impl<A: Application> Core<A> {
             }
             Err(error) => tracing::warn!(%error, "the application cannot give a digest of its state"),
         }
-        if applied.digests.len() > DIGESTS {
+        if applied.digests.len() > MAX_DIGESTS {
             applied.digests.pop_front();
         }
     }

@@ -16,9 +16,9 @@ use super::request::{Key, Time};
 use super::{RequestId, Rules, load_head};
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
-/// Note 1 is rewritten when there are this many notes, or when the later notes exceed it by `SLACK` bytes.
-const MOST_KEYS: u32 = 4096;
-const SLACK: usize = 64 << 10;
+/// Note 1 is rewritten when there are this many notes, or when the later notes exceed it by `MAX_EXCESS_BYTES`.
+const MAX_NOTES: u32 = 4096;
+const MAX_EXCESS_BYTES: usize = 64 << 10;
 
 /// Values that the application must store under their keys, replacing earlier values.
 #[derive(Debug, Default)]
@@ -109,8 +109,8 @@ impl Notebook {
     ) -> Notes {
         let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
         // Many idempotency keys make note 1 long, and a long note must not be rewritten every few batches.
-        let has_many = self.last >= MOST_KEYS && self.last as usize >= self.base / 1024;
-        let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + SLACK;
+        let has_many = self.last >= MAX_NOTES && self.last as usize >= self.base / 1024;
+        let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + MAX_EXCESS_BYTES;
         if self.is_outdated || (is_full && !answers.is_empty()) {
             let mut base = Vec::new();
             rules
@@ -181,6 +181,6 @@ mod tests {
                 notebook = read;
             }
         }
-        assert!(store.values().map(Vec::len).sum::<usize>() < 2 * SLACK);
+        assert!(store.values().map(Vec::len).sum::<usize>() < 2 * MAX_EXCESS_BYTES);
     }
 }

@@ -15,7 +15,7 @@ use super::rules::{TooOld, load_head};
 use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Rules, Time, read_head};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
-const SYNC: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The application as it was loaded last.
 pub struct State<A> {
@@ -126,7 +126,7 @@ impl<A: Application> State<A> {
     }
 
     pub(super) fn is_sync_due(&self, host: &impl Host) -> bool {
-        self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC)
+        self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC_INTERVAL)
     }
 
     /// Makes a state on disk durable, and returns its position.

@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use crate::types::Decree;
 
 /// The number of sums that are kept per level. A level holds the decrees that are odd multiples of one power of two.
-const KEPT: usize = 32;
+const SUMS_PER_LEVEL: usize = 32;
 /// The approximate number of sums in a sample, chosen so that the message fits into one Ethernet frame.
-const SENT: usize = 64;
+const SAMPLE_SIZE: usize = 64;
 
 /// The sums after some of the executed decrees.
 #[derive(Debug, Default)]
@@ -64,7 +64,7 @@ impl Checksums {
             self.levels.resize_with(level + 1, VecDeque::new);
         }
         let kept = &mut self.levels[level];
-        if kept.len() == KEPT {
+        if kept.len() == SUMS_PER_LEVEL {
             kept.pop_front();
         }
         kept.push_back(self.last);
@@ -82,7 +82,7 @@ impl Checksums {
 
     /// The sums for another member, in ascending order: the first, and of each level the oldest and the newest ones.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
-        self.sample_of(SENT)
+        self.sample_of(SAMPLE_SIZE)
     }
 
     /// Like [`sample`](Self::sample) with about `size` sums, but at least two of each level.
@@ -168,7 +168,7 @@ mod tests {
             let named = |found| matches!(found, Some(Comparison::Different(from, to)) if (from.0..=to.0).contains(&wrong));
             assert!(named(compare(&sound, &odd)) || named(compare(&odd, &sound)), "{first} {last} {wrong}");
             assert!(matches!(compare(&sound, &member(first, last, 0)), Some(Comparison::Same(..))));
-            assert!(odd.sample().len() <= SENT + 1);
+            assert!(odd.sample().len() <= SAMPLE_SIZE + 1);
         }
     }
 

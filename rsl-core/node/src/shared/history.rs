@@ -10,9 +10,9 @@ use crate::types::Decree;
 use crate::wire::{HistorySample, ListHash, Vote};
 
 /// The minimum number of newest decrees whose hash is kept, even if their log is deleted.
-const NEWEST: usize = 1024;
+const MIN_KEPT_HASHES: usize = 1024;
 /// The approximate number of hashes in the identity file.
-const STORED: usize = 128;
+const STORED_HASHES: usize = 128;
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -53,7 +53,7 @@ impl History {
     /// Drops the hashes before `first`, because those entries are not read from the log again.
     pub(crate) fn trim(&mut self, first: Decree) {
         let needed = usize::try_from(self.last().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
-        self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(NEWEST)));
+        self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(MIN_KEPT_HASHES)));
     }
 
     pub(crate) const fn last(&self) -> Decree {
@@ -97,7 +97,7 @@ impl History {
 
     /// What a restart needs to continue after one of these checkpoints.
     pub(crate) fn to_store(&self, checkpoints: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
-        self.at(self.sums.sample_of(STORED).into_iter().map(|(decree, _)| decree).chain(checkpoints))
+        self.at(self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints))
     }
 
     /// The part of a sample since the last change of the members. Earlier releases leave changes out of the hash, so only it compares.

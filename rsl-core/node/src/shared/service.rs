@@ -14,7 +14,7 @@ use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
 /// The number of newest digests that a member keeps and reports.
-pub(crate) const DIGESTS: usize = 8;
+pub(crate) const MAX_DIGESTS: usize = 8;
 
 /// What an application says about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

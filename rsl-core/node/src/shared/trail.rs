@@ -7,9 +7,9 @@ use crate::replicated::Position;
 use crate::types::Decree;
 
 /// The number of commands that are kept, in 4 MiB. An earlier difference can only be narrowed to a range of decrees.
-const KEPT: usize = 1 << 18;
+const MAX_COMMANDS: usize = 1 << 18;
 /// The number of parts in a sample. With 64, three exchanges search all kept commands.
-pub(crate) const PARTS: usize = 64;
+pub(crate) const SAMPLE_PARTS: usize = 64;
 
 /// The commands after the first position, up to and including the second.
 pub(crate) type Span = (Position, Position);
@@ -51,7 +51,7 @@ impl Trail {
 
     pub(crate) fn add(&mut self, at: Position, checksum: u32) {
         let sum = self.entries.back().map_or(0, |last| last.2).wrapping_add(checksum);
-        if self.entries.len() == KEPT {
+        if self.entries.len() == MAX_COMMANDS {
             self.entries.pop_front();
         }
         self.entries.push_back(Entry(at.decree, at.index, sum));
@@ -74,7 +74,7 @@ impl Trail {
     /// The sums at both ends of a span and at equal steps between them. Empty if a part of the span is not kept.
     pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
         let (first, end) = (self.count(from), self.count(to));
-        let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(PARTS).max(1));
+        let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(SAMPLE_PARTS).max(1));
         let between = steps.map(|place| self.entries[place].position()).filter(|at| *at < to);
         let all = [from].into_iter().chain(between).chain([to]);
         all.map(|at| Some((at, self.after(at)?))).collect::<Option<_>>().unwrap_or_default()
@@ -124,7 +124,7 @@ mod tests {
             let (odd, mut span) = (trail(7, Some(wrong)), span_of((Decree(8), Decree(2000))));
             for (sender, receiver) in [(&sound, &odd), (&odd, &sound), (&sound, &odd)] {
                 let sample = sender.sample(span);
-                assert!(sample.len() <= PARTS + 2);
+                assert!(sample.len() <= SAMPLE_PARTS + 2);
                 span = receiver.narrow(&sample).unwrap();
             }
             assert_eq!([sound.only(span), odd.only(span)], [Some(wrong); 2]);

@@ -20,7 +20,7 @@ use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
 
 /// The change does not wait longer for an answer, or for the vote between the question and the introduction.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
@@ -129,7 +129,7 @@ impl Replica {
             .filter(|_| !is_loop_thread())
             .into_iter()
             .for_each(|sender| shared.mailbox.post(LoopMessage::Introductions(sender)));
-        let introductions = receiver.recv_timeout(PATIENCE).unwrap_or_default();
+        let introductions = receiver.recv_timeout(PROBE_TIMEOUT).unwrap_or_default();
         let known =
             introductions.into_iter().filter_map(|(id, message)| Some((change.members.get(id)?, message)));
         let answers = Replica::ask_all(change, shared, known.collect());
@@ -146,7 +146,7 @@ impl Replica {
 
     /// Sends each of these members its question, all at once.
     pub(super) fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
         let members: Vec<MemberId> = asked.iter().map(|(node, _)| node.id).collect();
         for (node, question) in asked {
@@ -192,7 +192,7 @@ fn ask_at(
     question: &Message,
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
-    let asked = try_each(&servers.collect::<Vec<_>>(), PATIENCE, |server, limit| {
+    let asked = try_each(&servers.collect::<Vec<_>>(), PROBE_TIMEOUT, |server, limit| {
         let timeouts = LearnTimeouts { connect: limit, send: limit, receive: limit };
         status_with(server, question, timeouts, tls)
     });

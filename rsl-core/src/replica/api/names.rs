@@ -15,7 +15,7 @@ use crate::threads::Threads;
 use crate::types::Node;
 
 /// How long a call waits for the look-up that it has started.
-const PATIENCE: Duration = Duration::from_millis(250);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// A result that nobody has taken for this long is out of date.
 const FRESH: Duration = Duration::from_secs(5);
 
@@ -122,7 +122,7 @@ impl LookUps {
         let body = move || drop(sender.send((look_up(&name), Instant::now())));
         let thread = std::thread::Builder::new().name("rsl name".to_owned());
         self.threads.start(thread, body).map_err(|error| format!("no thread to look it up: {error}"))?;
-        let result = receiver.recv_timeout(PATIENCE);
+        let result = receiver.recv_timeout(LOOKUP_TIMEOUT);
         self.running.insert(host.to_owned(), receiver);
         Ok(result)
     }

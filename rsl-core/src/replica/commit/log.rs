@@ -17,7 +17,7 @@ use crate::threads::Signal;
 use crate::types::Instant;
 
 /// If a write or an execution on the loop's thread takes longer than this, the other thread takes over the turns.
-const PATIENCE: Duration = Duration::from_millis(20);
+const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
 /// If two of the last eight writes took longer than this, the second thread does the next write, because its wake-up
 /// then costs little in comparison. A single slow write says nothing about the next one, because every disk has
 /// occasional stalls.
@@ -210,11 +210,11 @@ impl Log {
             if state.ended {
                 return Duty::End;
             }
-            if state.turns_wait && state.writing.is_some_and(|since| now.since(since) >= PATIENCE) {
+            if state.turns_wait && state.writing.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY) {
                 state.turns_wait = false;
                 return Duty::RunTurns;
             }
-            if state.executing.take_if(|since| now.since(*since) >= PATIENCE).is_some() {
+            if state.executing.take_if(|since| now.since(*since) >= TAKEOVER_DELAY).is_some() {
                 state.is_alone = true;
                 return Duty::RunTurns;
             }
@@ -228,7 +228,7 @@ impl Log {
                 self.duty.wait(&mut state);
             } else {
                 state.watched = true;
-                self.duty.wait_until(&mut state, std::time::Instant::now() + PATIENCE);
+                self.duty.wait_until(&mut state, std::time::Instant::now() + TAKEOVER_DELAY);
             }
         }
     }

@@ -14,7 +14,7 @@ const ADVICE: &str = "let the host name in its entry resolve to the new address,
                       known_by_certificate (see docs/RECOVERY.md#a-member-has-moved)";
 
 /// The time for resolving a name and for peers to connect, before anything is reported.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WARNING_DELAY: Duration = Duration::from_secs(10);
 
 /// Compares the actual addresses of members with the addresses that their peers use.
 #[derive(Debug, Default)]
@@ -41,10 +41,10 @@ impl AddressCheck {
             let Some(node) = members.members.get(member) else { continue };
             resolver.heard_from(node.clone(), from);
             let from = crate::net::address::real_ip(from);
-            self.elsewhere.retain(|_, (_, last)| now.since(*last) < 6 * PATIENCE);
+            self.elsewhere.retain(|_, (_, last)| now.since(*last) < 6 * WARNING_DELAY);
             let (since, last) = self.elsewhere.entry(member).or_insert((now, now));
             *last = now;
-            if now.since(*since) >= PATIENCE
+            if now.since(*since) >= WARNING_DELAY
                 && let Some(left_out) = self.peers.allows(now, member)
             {
                 tracing::warn!(
@@ -71,7 +71,7 @@ impl AddressCheck {
             return;
         }
         let since = *self.since.get_or_insert(now);
-        if now.since(since) < PATIENCE {
+        if now.since(since) < WARNING_DELAY {
             return;
         }
         let Some(left_out) = self.own.allows(now, ()) else { return };

@@ -19,7 +19,7 @@ use crate::storage::{Disk as _, OsDisk};
 use crate::types::{Decree, MemberId, Node, SetId};
 
 /// The longest time that a reading waits for the loops of all replicas.
-const PATIENCE: Duration = Duration::from_secs(1);
+const READING_TIMEOUT: Duration = Duration::from_secs(1);
 /// While a write to the log takes longer than this, nothing else asks the disk.
 const HANGS: Duration = Duration::from_secs(1);
 
@@ -117,7 +117,7 @@ impl Replicas {
 
     /// Reads them all. Waits at most a second for their loops.
     pub(crate) fn read(&self) -> Vec<Reading> {
-        self.read_within(PATIENCE)
+        self.read_within(READING_TIMEOUT)
     }
 
     /// Without the part of a loop that does not answer in time.
@@ -128,7 +128,7 @@ impl Replicas {
     /// Reads one replica.
     #[cfg(feature = "replicated")]
     pub(crate) fn read_one(run: Arc<Shared>) -> Vec<Reading> {
-        Replicas::read_runs(vec![(Arc::new(run.node.clone()), run)], PATIENCE)
+        Replicas::read_runs(vec![(Arc::new(run.node.clone()), run)], READING_TIMEOUT)
     }
 
     fn read_runs(runs: Vec<(Arc<Node>, Arc<Shared>)>, patience: Duration) -> Vec<Reading> {

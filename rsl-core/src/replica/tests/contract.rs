@@ -12,7 +12,7 @@ use crate::replica::{Cookie, Grouping, Replica, StartError, StateMachine};
 use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn members(nodes: &[Node]) -> MemberSet {
     MemberSet { nodes: nodes.to_vec(), ..MemberSet::default() }
@@ -222,7 +222,7 @@ fn a_start_waits_for_its_ports() {
     let list = members(std::slice::from_ref(&node));
     let (replica, recorder) = start(Setup::new(config, ProtocolVersion::V6, node).members(list)).unwrap();
     let took = began.elapsed();
-    assert!(took >= holding && took < PATIENCE, "{took:?}");
+    assert!(took >= holding && took < TEST_TIMEOUT, "{took:?}");
     wait_for(&recorder, |events| events.contains(&Event::Recovered));
     holder.join().unwrap();
     replica.unload();

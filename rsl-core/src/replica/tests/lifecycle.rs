@@ -16,7 +16,7 @@ use crate::runtime::{NativeThreads, Priority, ThreadSpawner};
 use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const SHUTTING_DOWN: i32 = Refused::ShuttingDown.code();
 
 fn members(nodes: &[Node]) -> MemberSet {
@@ -90,7 +90,7 @@ fn results_and_callbacks_from_start_to_end() {
         Ok(())
     );
     wait_for(&recorder, |events| events.contains(&Event::FastRead(8)));
-    let stale = replica.fast_read(Decree(1 << 40), &b"r"[..], Cookie(9), PATIENCE);
+    let stale = replica.fast_read(Decree(1 << 40), &b"r"[..], Cookie(9), TEST_TIMEOUT);
     assert_eq!(stale, Err(Refused::FastReadStale));
     assert!(replica.is_primary() && replica.is_in_stable_state());
     assert_eq!(replica.status().unwrap().role, Role::Primary);
@@ -147,13 +147,13 @@ fn unloading_completes_or_aborts_everything() {
         replica.replicate(&b"x"[..], Cookie(cookie), Grouping::Exclusive).unwrap();
     }
     let ahead = Decree(replica.current_sequence_number().0 + 5);
-    replica.fast_read(ahead, &b"r"[..], Cookie(1000), PATIENCE).unwrap();
+    replica.fast_read(ahead, &b"r"[..], Cookie(1000), TEST_TIMEOUT).unwrap();
     let unloading = {
         let replica = replica.clone();
         std::thread::spawn(move || replica.unload())
     };
     until(|| replicate(&replica, b"x", 0) == Err(Refused::ShuttingDown));
-    assert_eq!(replica.fast_read(ahead, &b"r"[..], Cookie(0), PATIENCE), Err(Refused::ShuttingDown));
+    assert_eq!(replica.fast_read(ahead, &b"r"[..], Cookie(0), TEST_TIMEOUT), Err(Refused::ShuttingDown));
     recorder.unblock();
     unloading.join().unwrap();
     let events = recorder.events();
@@ -193,7 +193,7 @@ fn callbacks_may_call_but_not_wait() {
             replica.pause();
             replica.resume();
             let members = replica.configuration().1.as_ref().clone();
-            assert_eq!(replica.bootstrap(members, PATIENCE), Err(Refused::AlreadyBootstrapped));
+            assert_eq!(replica.bootstrap(members, TEST_TIMEOUT), Err(Refused::AlreadyBootstrapped));
         }
         Event::Executed(decree, _, 2) => {
             assert!(*decree > counter.load(Ordering::SeqCst));
@@ -436,12 +436,12 @@ fn a_sole_member_is_bootstrapped() {
     assert_eq!(replicate(&replica, b"x", 1), Err(Refused::NotPrimary));
     assert_eq!(replica.configuration().0, 0);
     let set = members(std::slice::from_ref(&node));
-    let empty = replica.bootstrap(MemberSet::default(), PATIENCE);
+    let empty = replica.bootstrap(MemberSet::default(), TEST_TIMEOUT);
     assert_eq!(empty, Err(Refused::InvalidParameter));
     let stranger = members(&[place.node(1)]);
-    assert_eq!(replica.bootstrap(stranger, PATIENCE), Err(Refused::BootstrapFailed));
-    assert_eq!(replica.bootstrap(set.clone(), PATIENCE), Ok(()));
-    assert_eq!(replica.bootstrap(set.clone(), PATIENCE), Err(Refused::AlreadyBootstrapped));
+    assert_eq!(replica.bootstrap(stranger, TEST_TIMEOUT), Err(Refused::BootstrapFailed));
+    assert_eq!(replica.bootstrap(set.clone(), TEST_TIMEOUT), Ok(()));
+    assert_eq!(replica.bootstrap(set.clone(), TEST_TIMEOUT), Err(Refused::AlreadyBootstrapped));
     wait_for(&recorder, |events| events.contains(&Event::Recovered));
     assert_eq!(
         recorder.events()[..4],

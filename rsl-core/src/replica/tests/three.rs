@@ -11,7 +11,7 @@ use crate::replica::{Cookie, Grouping, Refused, Replica};
 use crate::settings::{ByteSize, ConfigBuilder, Setup};
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Long, so that no member replaces a primary that a busy machine delays. The first election does not wait for it.
 const ELECTION_DELAY: Duration = Duration::from_secs(40);
 
@@ -194,7 +194,7 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
     for _ in 0..5 {
         let target = (primary + 1) % 3;
         let mut promote_at = Instant::now() + Duration::from_millis(60);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         // An attempt ends when the candidate has to learn a decree. On a busy machine that can be every one, until the load
         // ends [PROTO-122].
         let load_until = Instant::now() + Duration::from_secs(10);

@@ -9,11 +9,11 @@ async fn each_member_answers_its_writes_and_has_them() {
     let set = TestSet::start(3, Texts::default).await;
     for round in 1..=30 {
         let (member, id) = (set.member(round % 3), RequestId { client: 1, number: round as u64 });
-        let old = member.write_once_anywhere(id, &format!("a={round}"), PATIENCE).await.unwrap();
+        let old = member.write_once_anywhere(id, &format!("a={round}"), TEST_TIMEOUT).await.unwrap();
         assert_eq!(old, if round == 1 { String::new() } else { (round - 1).to_string() });
         assert_eq!(member.read_local(|texts| texts.0["a"].clone()), round.to_string());
         assert_eq!(
-            set.member(0).write_once_anywhere(id, &format!("a={round}"), PATIENCE).await.unwrap(),
+            set.member(0).write_once_anywhere(id, &format!("a={round}"), TEST_TIMEOUT).await.unwrap(),
             old
         );
     }
@@ -25,10 +25,10 @@ async fn a_write_waits_through_an_election_or_says_what_is_known() {
     let mut set = TestSet::start(3, Texts::default).await;
     let leader = set.leader().await;
     let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    set.member(other).write_anywhere(&"a=1".to_owned(), PATIENCE).await.unwrap();
+    set.member(other).write_anywhere(&"a=1".to_owned(), TEST_TIMEOUT).await.unwrap();
     // It goes to a leader that does not hear it, and then to the next one.
     set.partition(&[leader]);
-    assert_eq!(set.member(other).write_anywhere(&"a=2".to_owned(), PATIENCE).await.unwrap(), "1");
+    assert_eq!(set.member(other).write_anywhere(&"a=2".to_owned(), TEST_TIMEOUT).await.unwrap(), "1");
     set.stop(third).await;
     set.restart(other).await;
     let error = set.member(other).write_anywhere(&"a=3".to_owned(), SHORT).await.unwrap_err();
@@ -62,7 +62,7 @@ async fn forwarded_writes_have_a_limit() {
 async fn another_command_under_a_used_number_is_refused() {
     let (mut set, id) = (TestSet::start(1, Texts::default).await, RequestId { client: 1, number: 1 });
     let (first, other) = ("a=1".to_owned(), "a=2".to_owned());
-    set.member(0).write_once_anywhere(id, &first, PATIENCE).await.unwrap();
+    set.member(0).write_once_anywhere(id, &first, TEST_TIMEOUT).await.unwrap();
     for has_checkpoint in [false, true] {
         if has_checkpoint {
             set.member(0).checkpoint().await.unwrap();
@@ -70,7 +70,7 @@ async fn another_command_under_a_used_number_is_refused() {
         set.restart(0).await;
         let member = set.member(set.leader().await);
         for refused in
-            [member.write_once_anywhere(id, &other, PATIENCE).await, member.write_once(id, &other).await]
+            [member.write_once_anywhere(id, &other, TEST_TIMEOUT).await, member.write_once(id, &other).await]
         {
             assert!(
                 matches!(&refused, Err(error @ WriteError::OtherCommand) if error.advice() == crate::replicated::Advice::Refused)
@@ -87,7 +87,7 @@ async fn a_stream_has_each_command_once_until_its_reader_falls_behind() {
     let (before, mut stream) = set.member(1).follow(|texts| texts.0["a"].clone()).await.unwrap();
     let id = RequestId { client: 1, number: 1 };
     for command in ["a=1", "a=1"] {
-        set.member(0).write_once_anywhere(id, &command.to_owned(), PATIENCE).await.unwrap();
+        set.member(0).write_once_anywhere(id, &command.to_owned(), TEST_TIMEOUT).await.unwrap();
     }
     set.write(&"a=2".to_owned()).await;
     let first = stream.next().await.unwrap();

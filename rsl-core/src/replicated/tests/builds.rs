@@ -188,7 +188,7 @@ async fn two_newer_members_do_not_outvote_an_older_one() {
                 .unwrap(),
         );
     }
-    set[0].write_anywhere(&5, PATIENCE).await.unwrap();
+    set[0].write_anywhere(&5, TEST_TIMEOUT).await.unwrap();
     until(|| set[1..].iter().any(|member| refusal(member).is_some())).await;
     assert_eq!((refusal(&set[0]), set[0].read_local(|total| total.0)), (None, 5));
     set.iter().for_each(|member| member.replica().unload());
@@ -215,9 +215,9 @@ async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
         let settings = Settings::new(&place.0, id, &members).unwrap();
         set.push(Replicated::start(settings, move || Total(0, build)).await.unwrap());
     }
-    set[0].write_anywhere(&0, PATIENCE).await.unwrap();
+    set[0].write_anywhere(&0, TEST_TIMEOUT).await.unwrap();
     until(|| bindings::health(&set[2]).not_ready.is_empty()).await;
-    set[0].write_anywhere(&5, PATIENCE).await.unwrap();
+    set[0].write_anywhere(&5, TEST_TIMEOUT).await.unwrap();
     // The call fails if the bad member leads.
     drop(set.iter().find(|member| member.is_leader()).unwrap().checkpoint().await);
     until(|| refusal(&set[2]).is_some()).await;

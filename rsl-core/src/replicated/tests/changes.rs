@@ -5,7 +5,7 @@ use crate::net::tls::fixture::Place;
 use crate::replica::{ChangeRefused, Check, Cookie, Refused};
 use crate::wire::admin::Edit;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn joining(directory: &Place, own: &Member) -> Replicated<Texts> {
     Replicated::start(Settings::joining(&directory.0, own.clone()), Texts::default).await.unwrap()
@@ -109,7 +109,7 @@ async fn a_queued_change_undoes_no_other() {
     propose(&all[1]).unwrap();
     assert_eq!(propose(&all[2]), Err(Refused::NotPrimary.into()));
     replica.resume();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TEST_TIMEOUT;
     while propose(&all[2]).is_err() {
         assert!(Instant::now() < until);
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -129,7 +129,7 @@ async fn nobody_waits_for_a_member_that_was_removed() {
     let mut promoted = std::pin::pin!(set[0].promote_member(all[1].id()));
     late::begin(promoted.as_mut());
     set[0].remove_member(all[1].id()).await.unwrap();
-    let error = tokio::time::timeout(PATIENCE, promoted).await.unwrap().unwrap_err();
+    let error = tokio::time::timeout(TEST_TIMEOUT, promoted).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("has taken the place of this one"), "{error}");
     set[0].shutdown().await;
 }

@@ -23,7 +23,7 @@ impl Application for Gated {
         if waits.is_some() {
             let mut gate = self.gate.0.lock();
             gate.0 = true;
-            self.gate.1.wait_while_for(&mut gate, |gate| !gate.1, PATIENCE);
+            self.gate.1.wait_while_for(&mut gate, |gate| !gate.1, TEST_TIMEOUT);
             assert!(gate.1, "the runtime is blocked, so nobody opens the gate");
         }
         self.count += 1;
@@ -47,7 +47,7 @@ async fn a_read_waits_for_a_batch_without_its_thread() {
     let gate = Arc::clone(&empty.gate);
     let settings = Settings::new(&place.0, "1", &members(1)).unwrap();
     let member = Replicated::start(settings, move || empty.clone()).await.unwrap();
-    member.write_anywhere(&None, PATIENCE).await.unwrap();
+    member.write_anywhere(&None, TEST_TIMEOUT).await.unwrap();
     let mut read = std::pin::pin!(member.read(|state| state.count));
     // The read has its confirmation before the batch begins, and is polled only during that.
     let first_poll =
@@ -131,7 +131,7 @@ async fn an_orderly_stop_of_the_leader_leaves_no_write_unknown() {
                     match if is_direct {
                         member.write(&None).await
                     } else {
-                        member.write_anywhere(&None, PATIENCE).await
+                        member.write_anywhere(&None, TEST_TIMEOUT).await
                     } {
                         Ok(_) => _ = answered.fetch_add(1, Ordering::Relaxed),
                         Err(WriteError::Stopped) if task % 3 == leader => break,

@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 use super::*;
 use crate::net::tls::fixture::Place;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls a call once, so that it begins.
 pub(super) fn begin(call: Pin<&mut impl Future>) {
@@ -92,7 +92,7 @@ async fn a_handover_reloads_nothing() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     if !is_done {
-        tokio::time::timeout(PATIENCE, handover).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, handover).await.unwrap();
     }
     assert_eq!(primary.watch().borrow().run, run);
     set.iter().for_each(|member| member.replica().unload());
@@ -108,7 +108,7 @@ async fn a_checkpoint_is_not_awaited_in_a_later_term() {
     begin(checkpoint.as_mut());
     machine.notify_status(false);
     machine.notify_status(true);
-    assert_eq!(tokio::time::timeout(PATIENCE, checkpoint).await, Ok(None));
+    assert_eq!(tokio::time::timeout(TEST_TIMEOUT, checkpoint).await, Ok(None));
 }
 
 /// `add_member` waits for a checkpoint. It does not undo a change that was made meanwhile.

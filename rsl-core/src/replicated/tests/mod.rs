@@ -28,7 +28,7 @@ use super::*;
 use crate::node::replicated::Kind;
 use crate::testing::TestSet;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A map of texts. The command is `key=value`; the answer is the old value.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

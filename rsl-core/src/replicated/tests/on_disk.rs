@@ -90,7 +90,7 @@ async fn commands(set: &Set) -> String {
 
 /// Writes "once" with a number, and returns the answer.
 async fn once(member: &Replicated<OnDisk<Ledger>>) -> u64 {
-    member.write_once_anywhere(ID, &"once".to_owned(), PATIENCE).await.unwrap()
+    member.write_once_anywhere(ID, &"once".to_owned(), TEST_TIMEOUT).await.unwrap()
 }
 
 /// Makes the store of a member durable, and stops it.
@@ -107,7 +107,10 @@ async fn a_store_keeps_idempotency_keys() {
     for _ in 0..2 {
         for (key, answer) in [("a", 1), ("b", 2)] {
             let (member, command) = (set.member(0), key.to_owned());
-            assert_eq!(member.write_with_key(key, 10 * PATIENCE, &command, PATIENCE).await.unwrap(), answer);
+            assert_eq!(
+                member.write_with_key(key, 10 * TEST_TIMEOUT, &command, TEST_TIMEOUT).await.unwrap(),
+                answer
+            );
         }
         stop_in_sync(&mut set, 0).await;
         set.restart(0).await;

@@ -17,7 +17,7 @@ impl Application for Named {
     fn apply(&mut self, command: String) -> String {
         assert_ne!(command, "panic");
         if command == "wait" {
-            self.1.lock().recv_timeout(PATIENCE).unwrap();
+            self.1.lock().recv_timeout(TEST_TIMEOUT).unwrap();
         }
         self.0 += 1;
         format!("{} {}", self.0, std::thread::current().name().unwrap_or_default())

@@ -26,7 +26,7 @@ impl Application for Gated {
     type Answer = ();
 
     fn apply(&mut self, _: u64) {
-        self.0.1.wait_while_for(&mut self.0.0.lock(), |closed| *closed, 2 * PATIENCE);
+        self.0.1.wait_while_for(&mut self.0.0.lock(), |closed| *closed, 2 * TEST_TIMEOUT);
     }
 
     fn save(&self, _: &mut dyn Write) -> io::Result<()> {
@@ -47,7 +47,7 @@ async fn three(directory: &Path) -> (Vec<Replicated<Gated>>, [Arc<Gate>; 3]) {
         set.push(Replicated::start(settings, move || Gated(Arc::clone(&gate))).await.unwrap());
     }
     for number in [1, 2] {
-        set[0].write_once_anywhere(RequestId { client: 1, number }, &1, PATIENCE).await.unwrap();
+        set[0].write_once_anywhere(RequestId { client: 1, number }, &1, TEST_TIMEOUT).await.unwrap();
     }
     for member in &set {
         member.ready().await.unwrap();
@@ -56,7 +56,7 @@ async fn three(directory: &Path) -> (Vec<Replicated<Gated>>, [Arc<Gate>; 3]) {
 }
 
 async fn ends<T>(call: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, call).await.expect("the call waits for the application")
+    tokio::time::timeout(TEST_TIMEOUT, call).await.expect("the call waits for the application")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,7 +90,7 @@ async fn calls_do_not_wait_for_a_restart_in_place() {
     member.0.replica.when_current(SHORT, |result| done.send(result).unwrap()).unwrap();
     assert_eq!(ends(result).await, Ok(Err(Refused::FastReadStale)));
     let id = RequestId { client: 2, number: 1 };
-    let (written, ()) = tokio::join!(biased; member.write_once_anywhere(id, &1, PATIENCE), async { gates[old].set_closed(false) });
+    let (written, ()) = tokio::join!(biased; member.write_once_anywhere(id, &1, TEST_TIMEOUT), async { gates[old].set_closed(false) });
     written.unwrap();
     set.iter().for_each(|member| member.replica().unload());
 }

@@ -87,7 +87,7 @@ async fn other_answers_stop_a_member_only_by_the_setting() {
             set.push(Replicated::start(settings, move || Versioned { own: 0, set: 0, quirk }).await.unwrap());
         }
         set[2].ready().await.unwrap();
-        assert_eq!(set[2].write_anywhere(&100, PATIENCE).await.unwrap(), 7);
+        assert_eq!(set[2].write_anywhere(&100, TEST_TIMEOUT).await.unwrap(), 7);
         let findings = || set[2].0.replica.ask(crate::replica::shared::LoopMessage::Findings).unwrap();
         until(|| {
             findings()
@@ -113,7 +113,7 @@ async fn a_command_that_an_earlier_run_has_applied_cannot_be_skipped() {
     };
     let member = start(666).await.unwrap();
     for command in [0, 666] {
-        member.write_anywhere(&command, PATIENCE).await.unwrap();
+        member.write_anywhere(&command, TEST_TIMEOUT).await.unwrap();
     }
     let position = Position { decree: member.read_with_decree(|_| ()).await.unwrap().0, index: 0 };
     member.write(&0).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_kept_directory_has_its_version_and_skips_its_poison() {
     let settings = Settings::new(&place.0, "1", &members(1)).unwrap();
     let member = Replicated::start(settings, || Versioned { own: 2, set: 0, quirk: 0 }).await.unwrap();
     assert_eq!(member.version(), 2);
-    assert_eq!(member.write_anywhere(&2, PATIENCE).await.unwrap(), 2);
+    assert_eq!(member.write_anywhere(&2, TEST_TIMEOUT).await.unwrap(), 2);
     assert_eq!(member.0.machine.core.state().rules().skipped.len(), 1);
     member.shutdown().await;
 }

@@ -6,7 +6,7 @@ use crate::net::tls::fixture::Place;
 const HOUR: Duration = Duration::from_secs(3600);
 
 async fn keyed(member: &Replicated<Texts>, key: &str, command: &str) -> Result<String, WriteError> {
-    member.write_with_key(key, HOUR, &command.to_owned(), PATIENCE).await
+    member.write_with_key(key, HOUR, &command.to_owned(), TEST_TIMEOUT).await
 }
 
 /// [V7-62]
@@ -28,7 +28,7 @@ async fn a_key_is_applied_once_through_a_fail_over_and_a_copy() {
 
     assert_eq!(keyed(member, "second", "a=2").await.unwrap(), "1");
     let (short, command) = (Duration::from_secs(3), "a=3".to_owned());
-    assert_eq!(member.write_with_key([0, 255], short, &command, PATIENCE).await.unwrap(), "2");
+    assert_eq!(member.write_with_key([0, 255], short, &command, TEST_TIMEOUT).await.unwrap(), "2");
     // The table is full until the short key has ended.
     loop {
         match keyed(member, "fourth", "a=4").await {
@@ -49,10 +49,10 @@ async fn a_bad_key_is_refused_by_name() {
     for (key, retention, words) in
         [("", HOUR, "empty"), (&"k".repeat(1025), HOUR, "1025 bytes"), ("k", Duration::ZERO, "retention")]
     {
-        let error = member.write_with_key(key, retention, &"a=1".to_owned(), PATIENCE).await.unwrap_err();
+        let error = member.write_with_key(key, retention, &"a=1".to_owned(), TEST_TIMEOUT).await.unwrap_err();
         assert!(error.to_string().contains(words) && error.advice() == Advice::Refused, "{error}");
     }
-    member.write_with_key("k".repeat(1024), Duration::MAX, &"a=1".to_owned(), PATIENCE).await.unwrap();
+    member.write_with_key("k".repeat(1024), Duration::MAX, &"a=1".to_owned(), TEST_TIMEOUT).await.unwrap();
     member.shutdown().await;
     assert!(matches!(keyed(&member, "k", "a=1").await, Err(WriteError::Stopped)));
 }
@@ -81,7 +81,7 @@ async fn kept_keys_and_fingerprints_open() {
     let member = start(&place.0, 1, &members(1)).await;
     assert_eq!(keyed(&member, "saved", "a=1").await.unwrap(), "0");
     assert_eq!(keyed(&member, "logged", "a=2").await.unwrap(), "1");
-    let other = member.write_once_anywhere(id, &"a=9".to_owned(), PATIENCE).await;
+    let other = member.write_once_anywhere(id, &"a=9".to_owned(), TEST_TIMEOUT).await;
     assert!(matches!(other, Err(WriteError::OtherCommand)), "{other:?}");
 }
 
@@ -131,11 +131,11 @@ fn neither_an_idle_runtime_nor_a_borrowed_progress_holds_the_member_up() {
     let borrowed = watcher.borrow();
     let calls = async {
         for _ in 0..3 {
-            member.write_anywhere(&"a=1".to_owned(), PATIENCE).await.unwrap();
+            member.write_anywhere(&"a=1".to_owned(), TEST_TIMEOUT).await.unwrap();
             member.ready().await.unwrap();
         }
     };
-    runtime().block_on(async { tokio::time::timeout(PATIENCE, calls).await }).unwrap();
+    runtime().block_on(async { tokio::time::timeout(TEST_TIMEOUT, calls).await }).unwrap();
     drop(borrowed);
     runtime().block_on(watcher.wait_for(|progress| progress.applied.0 >= 3)).unwrap();
 }

@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::{Sleeper, Threads, catch_panic, wake};
 
 /// When no thread has taken work for this long, all of them are blocked, and more start.
-const PATIENCE: Duration = Duration::from_millis(10);
+const SPAWN_DELAY: Duration = Duration::from_millis(10);
 /// Another one also starts when work has waited this long, because callbacks may wait for something. Above [`MANY`] threads
 /// this does not apply: the processors are too slow.
 const SLOW: Duration = Duration::from_millis(100);
@@ -79,7 +79,7 @@ impl Sleeper for Workers {
         }
         // One thread is woken, and its first piece of work may hang.
         if state.idle == 0 || state.queue.len() > 1 {
-            self.call_keeper(&mut state, Instant::now() + PATIENCE);
+            self.call_keeper(&mut state, Instant::now() + SPAWN_DELAY);
         }
         drop(state);
         self.work.notify_one();
@@ -225,15 +225,15 @@ impl Workers {
             let mut next = state.timers.first_key_value().map(|((at, _), _)| *at);
             if let Some((since, _)) = state.queue.front() {
                 let waited = now.duration_since(*since);
-                let is_blocked = state.taken_at.is_none_or(|at| now.duration_since(at) >= PATIENCE);
-                let is_late = waited >= PATIENCE && is_blocked
+                let is_blocked = state.taken_at.is_none_or(|at| now.duration_since(at) >= SPAWN_DELAY);
+                let is_late = waited >= SPAWN_DELAY && is_blocked
                     || waited >= SLOW && state.threads < MANY.max(self.usual);
                 if is_late {
                     let doubles = is_blocked && self.is_for_callbacks;
                     let wanted = if doubles { state.queue.len().min(state.threads.max(1)) } else { 1 };
                     self.add_threads(&mut state, wanted);
                 }
-                next = next.into_iter().chain([now + PATIENCE]).min();
+                next = next.into_iter().chain([now + SPAWN_DELAY]).min();
             }
             state.keeper_wakes_at = next;
             if (is_dismissed || self.threads.is_closed()) && next.is_none() {
@@ -374,7 +374,7 @@ mod tests {
         while has_threads(&workers.state.lock()) {
             assert!(begun.elapsed() < LONG);
             workers.dismiss();
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(SPAWN_DELAY);
         }
         let (sender, receiver) = mpsc::channel();
         workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
@@ -388,7 +388,7 @@ mod tests {
         workers.run(Box::new(|| ())).unwrap();
         let is_quiet = |state: &State| state.idle > 0 && state.keeper_wakes_at.is_none();
         while !is_quiet(&workers.state.lock()) {
-            std::thread::sleep(2 * PATIENCE);
+            std::thread::sleep(2 * SPAWN_DELAY);
         }
         let ((release, hangs), (sender, receiver)) = (mpsc::channel::<()>(), mpsc::channel());
         crate::threads::wake_together(|| {

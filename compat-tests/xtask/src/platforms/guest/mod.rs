@@ -16,7 +16,7 @@ use machine::Guest;
 /// The number of power failures.
 const FAILURES: u64 = 5;
 /// The replicas of an emulated machine need up to a minute to start.
-const PATIENCE: Duration = Duration::from_secs(150);
+const LINE_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Runs the replicas with the given `rsl`, or with one that is built for it. True when all went well.
 pub(crate) fn run(rsl: Option<PathBuf>, only: Vec<String>) -> Result<bool> {
@@ -32,7 +32,7 @@ pub(crate) fn add_steps(steps: &mut Steps, rsl: Option<PathBuf>) {
     steps.run("virtual machines: RDMA taken away", || take_rdma_away(&rsl()?));
     steps.run("virtual machine: RDMA card removed", || {
         let mut guest = Guest::start("first", Some(1), &Role::Removal { rsl: rsl()? })?;
-        println!("{}", guest.line("SERVED WITHOUT THE CARD", 2 * PATIENCE)?);
+        println!("{}", guest.line("SERVED WITHOUT THE CARD", 2 * LINE_TIMEOUT)?);
         Ok(Outcome::check(true))
     });
 }
@@ -43,11 +43,11 @@ fn lose_power(rsl: &Path) -> Result<Outcome> {
     for failure in 0..=FAILURES {
         let mut guest =
             Guest::start("memory", None, &Role::Memory { rsl: rsl.to_owned(), least: acknowledged })?;
-        let recovered = guest.number("RECOVERED", PATIENCE)?;
+        let recovered = guest.number("RECOVERED", LINE_TIMEOUT)?;
         println!("after {failure} power failures: {acknowledged} acknowledged, {recovered} there");
         ensure!(recovered >= acknowledged, "acknowledged requests are lost");
         if failure < FAILURES {
-            acknowledged = guest.number("ACKNOWLEDGED", PATIENCE)?;
+            acknowledged = guest.number("ACKNOWLEDGED", LINE_TIMEOUT)?;
             // Different moments in each run.
             let moment =
                 Duration::from_micros(u64::from(std::process::id()) * (failure + 7) * 7919 % 6_000_000);
@@ -64,16 +64,16 @@ fn take_rdma_away(rsl: &Path) -> Result<Outcome> {
     let role = |number| Role::Rdma { rsl: rsl.to_owned(), number };
     let mut first = Guest::start("first", Some(1), &role(1))?;
     // Whatever it says, its network is there.
-    first.line("", PATIENCE)?;
+    first.line("", LINE_TIMEOUT)?;
     let mut second = Guest::start("second", Some(2), &role(2))?;
     for expected in
         ["RDMA IN USE", "RDMA TAKEN AWAY", "SERVED WITHOUT RDMA", "RDMA IN USE AGAIN", "CHECKPOINTS SAVED"]
     {
-        match first.line(expected, PATIENCE) {
+        match first.line(expected, LINE_TIMEOUT) {
             Ok(line) => println!("{line}"),
             Err(error) => bail!("{error}\nmachine second:\n{}", second.rest()),
         }
     }
-    println!("{}", second.line("LEARNED OVER RDMA", PATIENCE)?);
+    println!("{}", second.line("LEARNED OVER RDMA", LINE_TIMEOUT)?);
     Ok(Outcome::check(true))
 }

@@ -11,7 +11,7 @@ use compat_support::ports::{PortLease, lease};
 
 use super::Program;
 use super::history::{Call, History};
-use super::member::{Failure, Member, PATIENCE, PAUSE, locked};
+use super::member::{Failure, Member, PAUSE, STEP_TIMEOUT, locked};
 use super::store::{Add, KEYS};
 
 /// Logs are deleted soon, and a member that differs stops.
@@ -113,7 +113,7 @@ impl<'a> Set<'a> {
     fn progress(&self, without: Option<usize>) -> Result<()> {
         let counts = (0..3).filter(|id| Some(*id) != without).flat_map(|id| &self.answered[id]);
         let goals: Vec<_> = counts.map(|count| (count, count.load(Ordering::SeqCst) + CALLS)).collect();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         while goals.iter().any(|(count, goal)| count.load(Ordering::SeqCst) < *goal) {
             ensure!(Instant::now() < end, "a member answers nothing: {:?}", self.answered);
             std::thread::sleep(PAUSE);

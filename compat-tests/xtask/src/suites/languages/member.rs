@@ -15,7 +15,7 @@ use compat_support::ports::PortLease;
 use super::Program;
 
 /// What takes longer has failed.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two calls of a client.
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
 
@@ -89,7 +89,7 @@ impl Member {
         let line = format!("{tag} {line}\n");
         let sent = locked(&self.child).stdin.as_mut().and_then(|input| input.write_all(line.as_bytes()).ok());
         let answer = sent
-            .and_then(|()| answer.recv_timeout(PATIENCE).ok())
+            .and_then(|()| answer.recv_timeout(STEP_TIMEOUT).ok())
             .ok_or_else(|| Failure::Unknown(ended()))?;
         match answer.split_once(' ') {
             Some(("ok", value)) if let Ok(value) = value.parse() => Ok(value),
@@ -100,7 +100,7 @@ impl Member {
 
     /// Repeats a call until it succeeds.
     pub(super) fn insist(&self, line: &str) -> Result<u64> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         loop {
             match self.call(line) {
                 Ok(value) => return Ok(value),
@@ -130,7 +130,7 @@ impl Member {
     /// Ends it in order. A leak shows only then.
     pub(super) fn end(&self) -> Result<()> {
         drop(locked(&self.child).stdin.take());
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         while !self.has_ended() {
             ensure!(Instant::now() < end, "a member does not end; see {}", self.log.display());
             std::thread::sleep(PAUSE);

@@ -14,12 +14,12 @@ fn silent_connections_keep_nobody_waiting() {
     assert!(status(server.local_address(), &query, timeouts()).is_ok());
     assert!(started.elapsed() < Duration::from_secs(5), "not after the receive timeout");
     for stream in &mut silent {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         // The client sees an end or a reset.
         assert!(!matches!(stream.read(&mut [0]), Ok(1..)));
     }
     while server.connections() > 0 {
-        assert!(started.elapsed() < PATIENCE);
+        assert!(started.elapsed() < TEST_TIMEOUT);
         std::thread::sleep(Duration::from_millis(1));
     }
 }

@@ -65,7 +65,7 @@ fn a_silent_peer_ends_at_its_timeout() {
     let source = Arc::new(Protected(Source::default(), server));
     let server = LearnServer::start(settings, source, &AtomicBool::new(false)).unwrap();
     let mut silent = TcpStream::connect(server.local_address()).unwrap();
-    silent.set_read_timeout(Some(PATIENCE)).unwrap();
+    silent.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let query = Message::StatusQuery(header(1));
     status_with(server.local_address(), &query, timeouts(), &client).unwrap();
     assert_eq!(silent.read(&mut [0; 8]).unwrap_or(0), 0, "closed by the server");

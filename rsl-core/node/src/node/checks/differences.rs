@@ -9,9 +9,9 @@ use crate::shared::{AgreedDigest, Comparison, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// How long a difference waits for a majority on either side, before it is reported as undecided.
-pub(crate) const GRACE: Duration = Duration::from_secs(2);
+pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that differs is not reported once it has been silent for this long. Members repeat their checksums more often.
-const SILENCE: Duration = Duration::from_secs(15);
+const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
 /// The most processes to remember. Callers need not be members.
 const MAX_PEERS: usize = 64;
 
@@ -178,7 +178,7 @@ impl Differences {
 
     /// The most serious difference.
     pub(crate) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
-        let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SILENCE;
+        let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SAMPLE_LIFETIME;
         let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;
         let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
         let is_of_majority = |one: MemberId| {
@@ -196,7 +196,7 @@ impl Differences {
             if members.has_majority(|member| member == own || self.peers.get(&member).is_some_and(agrees)) {
                 Some(Difference::Theirs(other, (first, last)))
             } else {
-                (now.since(since) >= GRACE).then_some(Difference::Undecided(other, (first, last)))
+                (now.since(since) >= MAJORITY_TIMEOUT).then_some(Difference::Undecided(other, (first, last)))
             }
         };
         differing().filter_map(judge).max_by_key(|found| matches!(found, Difference::Undecided(..)))
@@ -249,12 +249,12 @@ mod tests {
     /// [V7-47]
     #[test]
     fn only_a_majority_decides_who_differs() {
-        assert_eq!(judged(3, &[7, 7, 7], GRACE), None);
+        assert_eq!(judged(3, &[7, 7, 7], MAJORITY_TIMEOUT), None);
         assert_eq!(judged(3, &[7, 7, 9], Duration::ZERO), Some(Difference::Theirs(id(2), FIFTH)));
         assert_eq!(judged(3, &[9, 7, 7], Duration::ZERO), Some(Difference::Own(FIFTH)));
         assert_eq!(judged(3, &[7, 9], Duration::ZERO), None);
-        assert_eq!(judged(3, &[7, 9], GRACE), Some(Difference::Undecided(id(1), FIFTH)));
-        assert!(matches!(judged(3, &[7, 8, 9], GRACE), Some(Difference::Undecided(_, FIFTH))));
-        assert!(matches!(judged(5, &[7, 7, 9, 9], GRACE), Some(Difference::Undecided(_, FIFTH))));
+        assert_eq!(judged(3, &[7, 9], MAJORITY_TIMEOUT), Some(Difference::Undecided(id(1), FIFTH)));
+        assert!(matches!(judged(3, &[7, 8, 9], MAJORITY_TIMEOUT), Some(Difference::Undecided(_, FIFTH))));
+        assert!(matches!(judged(5, &[7, 7, 9, 9], MAJORITY_TIMEOUT), Some(Difference::Undecided(_, FIFTH))));
     }
 }

@@ -12,7 +12,7 @@ use crate::types::{Decree, DirectoryId, MemberId};
 use crate::wire::{Reminder, Standing};
 
 /// An upper bound for generations, above any real decree. It keeps a peer's value from overflowing the next generation.
-const HIGHEST: u64 = 1 << 62;
+const MAX_GENERATION: u64 = 1 << 62;
 
 #[derive(Debug)]
 pub(crate) struct Generations {
@@ -67,8 +67,12 @@ impl Generations {
         (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Decree(u64::MAX));
         // The newest decree exceeds any earlier generation that no member has reported. A founder has no earlier generation to exceed.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
-            self.own =
-                self.own.max(core.accepted().0).max(self.remembered.unwrap_or_default().0).min(HIGHEST) + 1;
+            self.own = self
+                .own
+                .max(core.accepted().0)
+                .max(self.remembered.unwrap_or_default().0)
+                .min(MAX_GENERATION)
+                + 1;
         }
         true
     }
@@ -108,7 +112,7 @@ impl Generations {
         let Some(Standing::Sound { generation, .. }) = caller.standing else { return };
         let Caller { member, incarnation, .. } = *caller;
         let known = self.members.get(&member).map(|known| (known.generation, known.held));
-        if !self.peers.contains(&member) || generation > HIGHEST {
+        if !self.peers.contains(&member) || generation > MAX_GENERATION {
             return;
         }
         self.directories.insert(member, caller.directory);

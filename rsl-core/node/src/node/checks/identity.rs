@@ -19,7 +19,7 @@ use crate::wire::{Announcement, Header, ListHash, Message, Statement};
 /// The progress of the other members is written at most this often. An older value is still a valid lower bound.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write that has failed.
-const RETRY: Duration = Duration::from_secs(1);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
@@ -360,7 +360,7 @@ impl IdentityState {
     pub(crate) fn stored(&mut self, now: Instant, is_durable: bool) {
         let claim = self.writing.take().and_then(|write| write.claim);
         if !is_durable {
-            self.retry_at = now + RETRY;
+            self.retry_at = now + WRITE_RETRY_DELAY;
             self.generations.note_unwritten();
             return claim.into_iter().for_each(|_| self.machine.not_stored(now));
         }

@@ -20,7 +20,7 @@ use crate::wire::{
 };
 
 /// How long a received refusal counts. A member repeats its refusal each second while the reason lasts.
-const REFUSAL_LASTS: Duration = Duration::from_secs(3);
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
@@ -41,7 +41,7 @@ impl Refusals {
     /// Whether to drop an outgoing invitation, because this replica is a duplicate of a member that runs elsewhere. An empty member would
     /// adopt the duplicate's list, and with it the wrong address [V7-27].
     pub(crate) fn withholds(&self, now: Instant, message: &Message) -> bool {
-        self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LASTS && message.kind() == Kind::Join)
+        self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LIFETIME && message.kind() == Kind::Join)
     }
 }
 

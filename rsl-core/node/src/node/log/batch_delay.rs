@@ -31,10 +31,10 @@ const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::
 const LONGEST_WAIT: Duration = Duration::from_millis(50);
 
 /// The maximum number of consecutive votes after which the wait is skipped.
-const LONGEST_REST: u32 = 1024;
+const MAX_SKIPPED_WAITS: u32 = 1024;
 
 /// A vote of this many bytes spends most of its time on them. A larger batch would save little, and leave disk or processors idle.
-const FULL_VOTE: usize = 512 * 1024;
+const FULL_VOTE_BYTES: usize = 512 * 1024;
 
 /// The state for the loop of one replica.
 #[derive(Debug)]
@@ -170,7 +170,7 @@ impl BatchDelay {
         let payloads = requests.iter().map(|request| &request.payload);
         let bytes: usize =
             payloads.chain(taken.forwards.iter().map(|write| &write.payload)).map(Bytes::len).sum();
-        FULL_VOTE.div_ceil((bytes / count).max(1))
+        FULL_VOTE_BYTES.div_ceil((bytes / count).max(1))
     }
 
     /// Whether several votes may be in flight.
@@ -200,7 +200,7 @@ impl BatchDelay {
             self.next_rest = (self.next_rest / 2).max(1);
         } else {
             self.rest = self.next_rest;
-            self.next_rest = (self.next_rest * 4).min(LONGEST_REST);
+            self.next_rest = (self.next_rest * 4).min(MAX_SKIPPED_WAITS);
         }
     }
 

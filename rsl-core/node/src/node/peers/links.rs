@@ -18,11 +18,11 @@ use crate::wire::{Announcement, Header, Kind, Message, Named};
 /// The minimum time that a connection must be silent before it is replaced. One or two lost packets must not cause that.
 const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
 /// The pause before the second resend to a peer that answers nothing. Each further pause is twice as long.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const FIRST_RESEND_PAUSE: Duration = Duration::from_millis(20);
 /// The time between two receipts for a long message.
 const RECEIPT_INTERVAL: Duration = Duration::from_millis(100);
 /// The slowest rate that is assumed for a peer that sends no receipts, in microseconds per byte: 1 Mbit/s.
-const SLOWEST_BYTE: u64 = 8;
+const MAX_MICROS_PER_BYTE: u64 = 8;
 
 /// What has to be done about one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +163,7 @@ impl Links {
             let has_receipts = link.has_receipts();
             let silence = link.silence.get_or_insert(Silence { until, is_probed: false });
             if !has_receipts && !silence.is_probed {
-                let takes = Duration::from_micros(message.encoded_len() * SLOWEST_BYTE);
+                let takes = Duration::from_micros(message.encoded_len() * MAX_MICROS_PER_BYTE);
                 silence.until = silence.until.max(now + takes);
             }
         }
@@ -236,7 +236,7 @@ impl Links {
         (link.silence, link.answered_at) = (None, None);
         if link.reset_at.is_none() {
             link.reset_at = Some(now + link.pause);
-            link.pause = (link.pause * 2).clamp(FIRST_PAUSE, self.patience);
+            link.pause = (link.pause * 2).clamp(FIRST_RESEND_PAUSE, self.patience);
         }
         self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
     }

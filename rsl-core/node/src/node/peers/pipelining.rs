@@ -8,7 +8,7 @@ use crate::node::{Environment, NodeSettings};
 use crate::types::{Decree, Instant};
 
 /// How long the first primary of a set waits to learn that a connected founder is not a legacy one.
-const FOUNDING: Duration = Duration::from_secs(10);
+const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct PipeliningSwitch {
@@ -46,7 +46,7 @@ impl PipeliningSwitch {
         }
         let is_new = self.is_wanted_by_founders && core.passed() == Decree::ZERO;
         if is_new && core.role() == Role::Primary {
-            self.founds_until = now + FOUNDING;
+            self.founds_until = now + FOUNDING_PERIOD;
         }
         // After the founding, only the setting counts: an operator who has swapped a legacy founder may want to swap it back.
         let is_wanted = self.is_wanted || now < self.founds_until;

@@ -13,7 +13,7 @@ use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
 
 /// How long after the first election the set counts as being founded. Version 7 begins a few votes after it.
-const FOUNDING: Duration = Duration::from_secs(10);
+const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 /// A feature that a set can use from its founding, and that the legacy library lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Founding {
         match *self {
             Founding::NotSeen if cx.core.passed() > Decree::ZERO => *self = Founding::Over,
             Founding::NotSeen if matches!(cx.core.role(), Role::Primary | Role::Secondary) => {
-                *self = Founding::Until(now + FOUNDING);
+                *self = Founding::Until(now + FOUNDING_PERIOD);
             }
             // A member that is added is no founder.
             Founding::Until(end) if now >= end || cx.core.status().configuration > 1 => {

@@ -11,7 +11,7 @@ use crate::wire::Message;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of election delays before the first warning.
-const DELAYS: u32 = 3;
+const DELAYS_BEFORE_WARNING: u32 = 3;
 
 /// A period in which the set cannot count on a member.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ impl Absences {
     pub(crate) fn new(settings: &Parameters) -> Absences {
         Absences {
             own: settings.member,
-            patience: settings.election_delay.max(CHECK_INTERVAL) * DELAYS,
+            patience: settings.election_delay.max(CHECK_INTERVAL) * DELAYS_BEFORE_WARNING,
             lately: settings.election_delay.max(2 * settings.heartbeat_interval),
             check_at: Instant(0),
             absent: BTreeMap::new(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::types::{Decree, Instant};
 
 /// The time between two marks, and their largest number.
-const STEP: Duration = Duration::from_millis(250);
+const MARK_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_MARKS: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,8 @@ impl Lag {
             self.learned = passed;
         }
         while self.marks.pop_front_if(|(decree, _)| *decree <= executed).is_some() {}
-        let is_due = self.marks.back().is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= STEP);
+        let is_due =
+            self.marks.back().is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= MARK_INTERVAL);
         if passed > executed && is_due && self.marks.len() < MAX_MARKS {
             self.marks.push_back((passed, now));
         }

@@ -12,7 +12,7 @@ use crate::shared::{AgreedDigest, Applied};
 use crate::types::{Decree, Instant, MemberId};
 
 /// A member that has had no primary for this long saves its first checkpoint without waiting for an agreed digest.
-const WITHOUT_SERVICE: Duration = Duration::from_secs(3);
+const FIRST_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether the state that this run has loaded and replayed is the one that the set has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Service {
         // The set cannot agree either while its new members need a first checkpoint to form a majority.
         let is_first_needed = cx.files.current_checkpoint().is_none()
             && cx.state.configuration.lock().number > 1
-            && self.served_at.is_some_and(|at| now.since(at) >= WITHOUT_SERVICE);
+            && self.served_at.is_some_and(|at| now.since(at) >= FIRST_AGREEMENT_TIMEOUT);
         let cannot_agree = is_first_needed || self.connected.iter().any(gives_none);
         shared.cannot_agree.store(cannot_agree, Ordering::Relaxed);
         self.is_unconfirmed = !is_given && reproduced.is_some() && !cannot_agree && !cx.state.stored.is_on();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::Service;
 use crate::engine::Consensus;
 use crate::format::Subject;
-use crate::node::checks::differences::{Decrees, Difference, Differences, Finding, GRACE};
+use crate::node::checks::differences::{Decrees, Difference, Differences, Finding, MAJORITY_TIMEOUT};
 use crate::node::context::Context;
 use crate::shared::{Applied, Span, span_of};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
@@ -110,7 +110,7 @@ impl Comparison {
                 return Some(Difference::Own(decrees));
             } else if members.has_majority(|member| digest_of(member) == Some(mine)) {
                 found.push(Difference::Theirs(member, decrees));
-            } else if now.since(since) >= GRACE {
+            } else if now.since(since) >= MAJORITY_TIMEOUT {
                 found.push(Difference::Undecided(member, decrees));
             }
         }
@@ -197,13 +197,19 @@ mod tests {
     #[test]
     fn only_a_majority_at_one_decree_decides_which_state_is_wrong() {
         let (second, at_once) = ((Decree(11), Decree(20)), Duration::ZERO);
-        assert_eq!(judged([&[1, 2, 3], &[1, 2], &[0, 0, 3]], GRACE), None);
+        assert_eq!(judged([&[1, 2, 3], &[1, 2], &[0, 0, 3]], MAJORITY_TIMEOUT), None);
         assert_eq!(judged([&[1, 8, 9], &[1, 2, 3], &[1, 2, 3]], at_once), Some(Difference::Own(second)));
         assert_eq!(judged([&[1, 2], &[1, 2], &[1, 8]], at_once), Some(Difference::Theirs(id(2), second)));
         assert_eq!(judged([&[1, 8], &[1, 2], &[1]], at_once), None);
-        assert_eq!(judged([&[1, 8], &[1, 2], &[1]], GRACE), Some(Difference::Undecided(id(1), second)));
-        assert!(matches!(judged([&[1, 7], &[1, 8], &[1, 9]], GRACE), Some(Difference::Undecided(..))));
+        assert_eq!(
+            judged([&[1, 8], &[1, 2], &[1]], MAJORITY_TIMEOUT),
+            Some(Difference::Undecided(id(1), second))
+        );
+        assert!(matches!(
+            judged([&[1, 7], &[1, 8], &[1, 9]], MAJORITY_TIMEOUT),
+            Some(Difference::Undecided(..))
+        ));
         // A later command has overwritten what differed.
-        assert_eq!(judged([&[1, 8, 3], &[1, 2, 3], &[1, 2, 3]], GRACE), None);
+        assert_eq!(judged([&[1, 8, 3], &[1, 2, 3], &[1, 2, 3]], MAJORITY_TIMEOUT), None);
     }
 }

@@ -33,22 +33,22 @@ use super::{Action, Environment};
 use crate::engine::{ConnectionId, Consensus, Destination, Direction, Origin, StopReason};
 use crate::format::{MAX_SKIPS, Subject};
 use crate::replicated::Time;
-use crate::shared::{DIGESTS, Offset, PARTS};
+use crate::shared::{MAX_DIGESTS, Offset, SAMPLE_PARTS};
 use crate::start::Started;
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
 use crate::wire::{Named, ServiceReport};
 
 /// A report counts for this long.
-const STALE: Duration = Duration::from_secs(30);
+const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 /// A member asks for a report when the last one is older than this.
-const OVERDUE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
+const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
 /// A wall clock that has jumped by more than this against the monotonic clock causes a new report.
-const STEP: Duration = Duration::from_millis(100);
+const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
 /// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet frame.
-const SAMPLE: usize = 32;
+const ANSWER_SAMPLE_SIZE: usize = 32;
 /// The maximum number of characters that are sent of the reason for a failed proof.
-const REASON: usize = 400;
+const MAX_REASON_CHARS: usize = 400;
 
 /// What an operator asks of the service at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,10 +164,10 @@ impl Service {
         report: ServiceReport,
     ) {
         let is_bounded = report.answers.len() <= MAX_CHECKSUMS
-            && report.trail.len() <= PARTS + 2
-            && report.digests.len() <= DIGESTS
+            && report.trail.len() <= SAMPLE_PARTS + 2
+            && report.digests.len() <= MAX_DIGESTS
             && report.skips.len() <= MAX_SKIPS
-            && report.failed_proof.as_ref().is_none_or(|why| why.len() <= 4 * REASON);
+            && report.failed_proof.as_ref().is_none_or(|why| why.len() <= 4 * MAX_REASON_CHARS);
         if !cx.state.service.is_on() || !cx.members.contains(member) || !is_bounded {
             return;
         }
@@ -227,7 +227,7 @@ impl Service {
     ) {
         let (members, links) = (&cx.members, peers.links);
         self.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
-        self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < STALE);
+        self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < REPORT_LIFETIME);
         self.sent.retain(|member, _| members.contains(*member));
         self.connected =
             environment.links().iter().filter(|link| link.connected).map(|link| link.member).collect();
@@ -264,13 +264,14 @@ impl Service {
         let has_failed_proof = cx.state.service.failed_proof.lock().is_some();
         for member in self.connected.clone() {
             let Some(incarnation) = peers.links.summarized_process(member) else { continue };
-            let is_recent =
-                |heard: &Heard| now.since(heard.at) < OVERDUE && heard.report.incarnation == incarnation;
+            let is_recent = |heard: &Heard| {
+                now.since(heard.at) < REPORT_REFRESH_AGE && heard.report.incarnation == incarnation
+            };
             let wants_answer =
                 !self.heard.get(&member).is_some_and(is_recent) || cx.state.service.clock.lock().is_none();
             let has_had_it = |sent: &Sent| {
                 let has_changed = sent.decree != decree
-                    || sent.clock.distance(clock) > STEP
+                    || sent.clock.distance(clock) > MAX_CLOCK_JUMP
                     || (sent.has_majority, sent.has_failed_proof) != (has_majority, has_failed_proof);
                 let has_news =
                     is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT_INTERVAL;
@@ -316,13 +317,13 @@ impl Service {
         report.reproduced =
             shared.reproduced(&applied).map(|decree| if is_sound { decree } else { Decree::ZERO });
         report.wants_digest_after = self.wanted_digest(cx, &applied).filter(|_| is_sound);
-        let shortened = |why: &String| why.chars().take(REASON).collect::<String>().into();
+        let shortened = |why: &String| why.chars().take(MAX_REASON_CHARS).collect::<String>().into();
         report.failed_proof = shared.failed_proof.lock().as_ref().map(shortened);
         if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
         }
         if !applied.lacks_answers {
-            report.answers = applied.answers.sample_of(SAMPLE);
+            report.answers = applied.answers.sample_of(ANSWER_SAMPLE_SIZE);
             let span = receiver.and_then(|member| self.comparison.span_of(member));
             report.trail = span.map(|span| applied.trail.sample(span)).unwrap_or_default();
         }

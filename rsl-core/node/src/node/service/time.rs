@@ -11,9 +11,9 @@ use crate::shared::{MajorityClock, Offset};
 use crate::types::Instant;
 
 /// A larger distance from the majority's clock is reported.
-const WRONG: Duration = Duration::from_secs(2);
+const MAX_SKEW: Duration = Duration::from_secs(2);
 /// A skew is reported only after it has lasted this long, because one delayed report looks like a skew too.
-const PATIENCE: Duration = Duration::from_secs(15);
+const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 
 /// Since when the clock here, and the time of the set, are wrong.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(super) struct Skew {
 /// Whether a condition has held at every check for long enough.
 fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
     *since = holds.then(|| since.unwrap_or(now));
-    since.is_some_and(|since| now.since(since) >= PATIENCE)
+    since.is_some_and(|since| now.since(since) >= SKEW_ALERT_DELAY)
 }
 
 impl Service {
@@ -49,10 +49,10 @@ impl Service {
                 .map(|heard| MajorityClock::told(Offset::of(Time(heard.report.majority_clock), heard.at))));
 
         let (skew, ahead) = self.skew(cx, now).unwrap_or_default();
-        if lasts(&mut self.skew.of_clock, skew.abs() > WRONG.as_secs_f64(), now) {
+        if lasts(&mut self.skew.of_clock, skew.abs() > MAX_SKEW.as_secs_f64(), now) {
             cx.reports.tell_wrong_clock(now, skew);
         }
-        if lasts(&mut self.skew.of_set, ahead > WRONG, now) {
+        if lasts(&mut self.skew.of_set, ahead > MAX_SKEW, now) {
             cx.reports.tell_time_ahead(now, ahead);
         }
     }

@@ -23,11 +23,11 @@ use crate::wire::admin::{Edit, Wanted};
 use crate::wire::{Announcement, MemberNote, Named, Obstacle, WishOffer};
 
 /// The time between two polls while a wish is open.
-const LOOK: Duration = Duration::from_millis(40);
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long a member's note stays valid, and also how long a handover may take.
-const FRESH: Duration = Duration::from_millis(1500);
+const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 /// A single edit is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
-const LASTING: Duration = Duration::from_secs(1);
+const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A wish that a caller has given to this member.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ impl Wishes {
     /// The fresh note of a member that has executed this configuration.
     fn note(&self, now: Instant, member: MemberId, number: u32) -> Option<&MemberNote> {
         let (at, note) = self.notes.get(&member)?;
-        (now.since(*at) < FRESH && note.configuration == number).then_some(note)
+        (now.since(*at) < NOTE_LIFETIME && note.configuration == number).then_some(note)
     }
 
     /// When the next poll is due.
@@ -179,7 +179,7 @@ impl Wishes {
         self.get_checkpoint(cx, now, &status, note.obstacle == Some(Obstacle::Checkpoint));
 
         let is_member = status.role != Role::Inactive;
-        let is_asked = self.notes.values().any(|(at, note)| note.is_asking && now.since(*at) < FRESH);
+        let is_asked = self.notes.values().any(|(at, note)| note.is_asking && now.since(*at) < NOTE_LIFETIME);
         let is_behind = status.configuration > status.state_configuration;
         note.is_asking |= self.due_since.is_some();
         if note.is_asking || (is_member && (is_asked || is_behind || recorded.is_some())) {
@@ -189,7 +189,7 @@ impl Wishes {
                     self.obstacle(peers, now, &status),
                     Obstacle::NoMajority(_) | Obstacle::NoPrimary
                 );
-            self.look_at = is_quick.then(|| now + LOOK);
+            self.look_at = is_quick.then(|| now + POLL_INTERVAL);
             let others = cx.members.nodes.iter().map(|node| node.id);
             for peer in others
                 .filter(|peer| *peer != own && peers.has_feature(*peer, Announcement::WISHES) == Some(true))
@@ -322,7 +322,7 @@ impl Wishes {
             _ => false,
         };
         open.blocked_since = open.blocked_since.or(Some(now)).filter(|_| is_blocked);
-        if open.blocked_since.is_some_and(|since| now.since(since) >= LASTING) {
+        if open.blocked_since.is_some_and(|since| now.since(since) >= OBSTACLE_TIMEOUT) {
             return WishState::Refused(obstacle);
         }
         let mut made = WishOffer::default();
@@ -369,7 +369,7 @@ impl Wishes {
         let facts = Facts {
             primary: own,
             has_checkpoint: cx.files.current_checkpoint().is_some(),
-            may_hand_over: handed_over.is_none_or(|at| now.since(at) < FRESH),
+            may_hand_over: handed_over.is_none_or(|at| now.since(at) < NOTE_LIFETIME),
             follows: &|member| member == own || has_acknowledged(member) || (is_forced && votes(member)),
             is_ready: &|member| self.is_ready(peers, now, status, member),
             is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
@@ -442,7 +442,7 @@ impl Wishes {
         let copies = is_needed && (status.role == Role::Primary || status.is_primary);
         self.needs_checkpoint = copies;
         if is_needed && now >= self.copies_at && !status.saving {
-            self.copies_at = now + LASTING / 4;
+            self.copies_at = now + OBSTACLE_TIMEOUT / 4;
             cx.events.push(if copies {
                 Event::CopyCheckpoint(Decree(1))
             } else {

@@ -27,7 +27,7 @@ use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Beside legacy members: how long the proposer waits for members that do not answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a member announced in a status message.
 #[derive(Clone, Copy, Debug)]
@@ -280,7 +280,8 @@ impl Agreement {
         };
         let legacy = round.answers.values().filter(|answer| answer.is_none()).count();
         let agreeing = || round.answers.iter().filter(|(_, claim)| claim.as_ref().is_some_and(agrees));
-        let all = legacy + agreeing().count() == self.members.len() || now.since(round.since) >= PATIENCE;
+        let all = legacy + agreeing().count() == self.members.len()
+            || now.since(round.since) >= SILENT_MEMBER_TIMEOUT;
         if !(all || self.is_awaited()) || !self.is_majority(agreeing().map(|(member, _)| member)) {
             return None;
         }

@@ -9,7 +9,7 @@ use crate::types::Instant;
 const MOST_OVERLAPS: u32 = 128;
 
 /// Votes overlap if they take this many times longer than a write to the log.
-const NETWORK_BOUND: u32 = 3;
+const NETWORK_BOUND_RATIO: u32 = 3;
 
 /// Votes are at least this many log writes apart. Each vote costs every member a sync, and a disk that is never idle cannot catch up after
 /// a stall.
@@ -53,7 +53,7 @@ impl Pace {
 
     /// Whether a vote mostly waits for the network.
     pub(super) fn is_network_bound(&self) -> bool {
-        self.quick_vote > NETWORK_BOUND * self.write
+        self.quick_vote > NETWORK_BOUND_RATIO * self.write
     }
 
     /// Whether a vote is in flight.

@@ -219,7 +219,10 @@ fn long_votes_overlap() {
         fixture.admission.open();
         fixture.batch_delay.set_pipelining(is_pipelining);
         for leaving in [1, 0, if is_pipelining { 2 } else { 0 }] {
-            fixture.admission.submit(vec![1; FULL_VOTE / 2].into(), Cookie(1), Grouping::Batched).unwrap();
+            fixture
+                .admission
+                .submit(vec![1; FULL_VOTE_BYTES / 2].into(), Cookie(1), Grouping::Batched)
+                .unwrap();
             assert_eq!(fixture.admission.is_due(), leaving > 0);
             assert_eq!(fixture.take(10), leaving);
         }
