@@ -86,8 +86,7 @@ impl Files {
     }
 
     fn check_log(&self, is_running: &dyn Fn() -> bool, name: Decree, length: u64) -> Result<(), String> {
-        // A file that cannot be opened is assumed to have been deleted meanwhile.
-        let Ok(file) = self.open_from_device(FileName::Log(name)) else { return Ok(()) };
+        let Some(file) = self.open_from_device(FileName::Log(name)) else { return Ok(()) };
         let slow = Slow { file, timer: &*self.timer, is_running };
         let mut scanner = LogScanner::within(&slow, 0, length);
         while is_running() {
@@ -102,7 +101,7 @@ impl Files {
     }
 
     fn check_checkpoint(&self, is_running: &dyn Fn() -> bool, decree: Decree) -> Result<(), String> {
-        let Ok(file) = self.open_from_device(FileName::Checkpoint(decree)) else { return Ok(()) };
+        let Some(file) = self.open_from_device(FileName::Checkpoint(decree)) else { return Ok(()) };
         let reader = CheckpointReader::new(file).map_err(|error| error.to_string())?;
         let mut slow = RateLimited::new(reader, SCRUB_RATE, &*self.timer);
         let mut piece = vec![0; 64 << 10];
@@ -110,10 +109,17 @@ impl Files {
         Ok(())
     }
 
-    fn open_from_device(&self, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.directory().disk().open(&self.directory().file(name), OpenMode::Read)?;
+    /// A file that cannot be opened does not count as damaged: the process may only have run out of descriptors.
+    fn open_from_device(&self, name: FileName) -> Option<Arc<dyn DiskFile>> {
+        let path = self.directory().file(name);
+        let report = |error: &io::Error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(path = %path.display(), %error, "this file cannot be opened, so it is not checked for damage");
+            }
+        };
+        let file = self.directory().disk().open(&path, OpenMode::Read).inspect_err(report).ok()?;
         file.leave_cache();
-        Ok(file)
+        Some(file)
     }
 
     /// Reads all files, and returns whether any is damaged. The caller must then tell the engine, which starts a new log and takes a

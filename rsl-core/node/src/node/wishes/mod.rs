@@ -24,8 +24,12 @@ use crate::wire::{Announcement, MemberNote, Named, Obstacle, WishOffer};
 
 /// The time between two polls while a wish is open.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
-/// How long a member's note stays valid, and also how long a handover may take.
+/// How long a member's note stays valid.
 const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
+/// How long a primary that leaves the set tries to hand over first.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The pause before a first checkpoint is asked for again.
+const CHECKPOINT_RETRY: Duration = Duration::from_millis(250);
 /// A single edit is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -369,7 +373,7 @@ impl Wishes {
         let facts = Facts {
             primary: own,
             has_checkpoint: cx.files.current_checkpoint().is_some(),
-            may_hand_over: handed_over.is_none_or(|at| now.since(at) < NOTE_LIFETIME),
+            may_hand_over: handed_over.is_none_or(|at| now.since(at) < HANDOVER_TIMEOUT),
             follows: &|member| member == own || has_acknowledged(member) || (is_forced && votes(member)),
             is_ready: &|member| self.is_ready(peers, now, status, member),
             is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
@@ -442,7 +446,7 @@ impl Wishes {
         let copies = is_needed && (status.role == Role::Primary || status.is_primary);
         self.needs_checkpoint = copies;
         if is_needed && now >= self.copies_at && !status.saving {
-            self.copies_at = now + OBSTACLE_TIMEOUT / 4;
+            self.copies_at = now + CHECKPOINT_RETRY;
             cx.events.push(if copies {
                 Event::CopyCheckpoint(Decree(1))
             } else {

@@ -10,13 +10,11 @@ use super::*;
 #[derive(Debug)]
 pub(super) struct Mutex<T>(loom::sync::Mutex<T>);
 
-impl<T: Default> Default for Mutex<T> {
-    fn default() -> Self {
-        Mutex(loom::sync::Mutex::new(T::default()))
-    }
-}
-
 impl<T> Mutex<T> {
+    pub(super) fn new(value: T) -> Self {
+        Mutex(loom::sync::Mutex::new(value))
+    }
+
     pub(super) fn lock(&self) -> loom::sync::MutexGuard<'_, T> {
         self.0.lock().unwrap()
     }
@@ -128,14 +126,14 @@ fn the_bound_holds() {
         for _ in 0..2 {
             let taken = cookies(admission.take().commands);
             assert!(admission.queued.load(Ordering::Relaxed) <= LIMIT);
-            taken.iter().for_each(|_| admission.executed(1));
+            taken.iter().for_each(|_| admission.release(1, 1));
             executed += taken.len();
         }
         let accepted: usize = threads.into_iter().map(|thread| thread.join().unwrap().len()).sum();
         let rest = cookies(admission.take().commands);
         assert_eq!(accepted, executed + rest.len());
         assert!(accepted >= 3);
-        rest.iter().for_each(|_| admission.executed(1));
+        rest.iter().for_each(|_| admission.release(1, 1));
         assert_eq!(admission.queued.load(Ordering::Relaxed), 0);
     });
 }
