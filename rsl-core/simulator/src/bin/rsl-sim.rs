@@ -89,7 +89,7 @@ fn parse() -> Option<Options> {
                     _ => return None,
                 };
             }
-            "--log" => options.log = arguments.next()? == "full",
+            "--log" => options.log = (arguments.next()? == "full").then_some(true)?,
             "--json" => options.json = true,
             "--keep-going" => options.keep_going = true,
             "--jobs" => options.jobs = arguments.next()?.parse().ok().filter(|jobs| *jobs > 0)?,

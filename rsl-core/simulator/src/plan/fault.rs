@@ -149,6 +149,9 @@ impl Fault {
         | Fault::Mute { node, .. }
         | Fault::SlowExecution { node, .. }
         | Fault::HangExecution { node, .. }
+        | Fault::RefuseSaves { node, .. }
+        | Fault::Unelectable { node, .. }
+        | Fault::CloseGate { node, .. }
         | Fault::Harm { node, .. }
         | Fault::Holes { node, .. }
         | Fault::Lose { node, .. }
