@@ -242,11 +242,18 @@ fn compile(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Co
     stand_ins(out)?;
     let bindings = out.join("ManagedRSLib.dll");
     std::fs::create_dir_all(out.join("unsigned"))?;
+    let product_version = out.join("spec/ProductVersion.cs");
+    let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), commit());
+    std::fs::write(
+        &product_version,
+        format!("[assembly: System.Reflection.AssemblyInformationalVersion(\"{version}\")]\n"),
+    )?;
     for (assembly, is_signed) in [(&bindings, true), (&out.join("unsigned/ManagedRSLib.dll"), false)] {
         let mut library = compiler();
         library.arg("-target:library").arg(option("-doc:", &assembly.with_extension("xml")));
         library.arg(option("-resource:", &kept_by_trimming()));
         library.args(is_signed.then(strong_name));
+        library.arg("-define:HAS_COMMIT").arg(&product_version);
         native::run(library.arg(sources("ManagedRSLib")).arg(option("-out:", assembly)))?;
     }
     for program in PROGRAMS {
@@ -256,6 +263,16 @@ fn compile(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Co
         native::run(command.arg(option("-out:", &out.join(format!("{}.{extension}", program.name)))))?;
     }
     Ok(())
+}
+
+/// The commit that is checked out, as the product version of an assembly names it.
+#[must_use]
+pub fn commit() -> String {
+    let output = Command::new("git").args(["rev-parse", "HEAD"]).current_dir(root()).output().ok();
+    let text = output
+        .filter(|output| output.status.success())
+        .and_then(|output| String::from_utf8(output.stdout).ok());
+    text.as_deref().and_then(|text| text.get(..8)).unwrap_or("unknown").to_owned()
 }
 
 /// The list of what a trimmer has to keep. The assembly holds it under the same name.

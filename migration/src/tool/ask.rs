@@ -161,6 +161,22 @@ pub(crate) fn describe_at(port: SocketAddrV4, answer: &Answer, timeout: Duration
     describes(answer).then(|| describe(Way::Port(port, &Tls::process()), timeout).ok()).flatten()
 }
 
+/// The version and commit of a replica. Only the present release tells them.
+pub(crate) fn release(port: SocketAddrV4, (_, announcement): &Answer, timeout: Duration) -> String {
+    match announcement {
+        None => "legacy".to_owned(),
+        Some(announcement) if announcement.features & Announcement::WISHES == 0 => {
+            "1.0.0 or older".to_owned()
+        }
+        Some(_) => match admin::ask(Way::Port(port, &Tls::process()), &Request::Findings, timeout) {
+            Ok((rsl_core::wire::admin::Answer::Findings(findings), _)) if !findings.release.is_empty() => {
+                findings.release
+            }
+            _ => "unknown".to_owned(),
+        },
+    }
+}
+
 /// The members in the checkpoint of a replica, if they are those of its present configuration. Legacy has no other way to tell them.
 pub(crate) fn members_in_checkpoint(
     port: SocketAddrV4,

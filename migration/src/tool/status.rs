@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use crate::common::output;
 use crate::common::text_input::values::duration;
 use crate::common::tls::TlsArgs;
-use crate::tool::ask::{Answer, ask_all, role, version};
+use crate::tool::ask::{Answer, find, for_all, release, role, version};
 use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 
-/// Ask replicas, old or new, for decree, ballot, role, log, checkpoint and replica set.
+/// Ask replicas, old or new, for decree, ballot, role, log, checkpoint, replica set and release.
 ///
 /// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a StatusQuery in
 /// version 1, which every replica can read; it changes nothing. The lines below the table show which replicas belong
-/// to which set; legacy replicas do not know their set. Exit code 1 if a replica does not answer.
+/// to which set, and which release they run; legacy replicas do not know their set. Exit code 1 if a replica does not answer.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The replicas.
@@ -41,11 +41,18 @@ impl Args {
             output::print_error(format_args!("rsl status: {why}"));
             return ExitCode::from(2);
         }
-        let answers = ask_all(&self.replicas, self.timeout);
+        let ask = |name: &String| {
+            find(name, self.timeout).map(|(port, answer)| (answer, release(port, &answer, self.timeout)))
+        };
+        let found = for_all(&self.replicas, ask);
+        let releases: Vec<_> =
+            found.iter().map(|found| found.as_ref().ok().map(|(_, release)| release)).collect();
+        let answers: Vec<_> = found.iter().cloned().map(|found| found.map(|(answer, _)| answer)).collect();
         let all_answered = answers.iter().all(Result::is_ok);
         let named = self.replicas.iter().zip(&answers);
         if self.json {
-            let replicas: Vec<Value> = named.map(|(name, answer)| to_json(name, answer)).collect();
+            let replicas: Vec<Value> =
+                named.zip(releases).map(|((name, answer), release)| to_json(name, answer, release)).collect();
             output::print_line(json!({ "replicas": replicas }));
         } else {
             let mut table = Table::new();
@@ -77,6 +84,13 @@ impl Args {
             for (set, replicas) in sets {
                 output::print_line(format_args!("set {set}: {}", replicas.join(", ")));
             }
+            let mut by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            for (name, release) in self.replicas.iter().zip(releases) {
+                release.into_iter().for_each(|release| by_release.entry(release).or_default().push(name));
+            }
+            for (release, replicas) in by_release {
+                output::print_line(Escaped(format!("release {release}: {}", replicas.join(", "))));
+            }
             let mut announcements = answers.iter().filter_map(|answer| answer.as_ref().ok()?.1.as_ref());
             if announcements.any(|announcement| announcement.claim.settled.is_none()) {
                 NO_IDENTITY.iter().for_each(output::print_line);
@@ -99,7 +113,7 @@ fn sets<'a>(
     sets
 }
 
-fn to_json(name: &str, answer: &Result<Answer, String>) -> Value {
+fn to_json(name: &str, answer: &Result<Answer, String>, release: Option<&String>) -> Value {
     let ballot = |ballot: &Ballot| json!([ballot.id, ballot.member.to_string()]);
     let answer @ (response, announcement) = match answer {
         Err(why) => return json!({ "address": name, "error": why }),
@@ -114,6 +128,7 @@ fn to_json(name: &str, answer: &Result<Answer, String>) -> Value {
         "maxBallot": ballot(&response.max_ballot),
         "configuration": response.header.configuration,
         "version": version(answer),
+        "release": release,
         "lastReceivedAgoMs": response.last_received_ago,
         "minDecreeInLog": response.log.min_decree_in_log.0,
         "checkpointedDecree": response.log.checkpointed_decree.0,

@@ -95,6 +95,7 @@ fn administration_keeps_its_bytes() {
     let mut findings = Findings::default();
     (findings.requests, findings.service) = (vec![(decree, 0xc5)], Some(ServiceReport::default()));
     (findings.has_digest, findings.differences, findings.is_under_repair) = (true, "where".into(), true);
+    (findings.knows_position, findings.release) = (true, "1.2.3".into());
     for (name, answer) in [
         ("description", Answer::Description(Box::new(description))),
         ("done", Answer::Done),

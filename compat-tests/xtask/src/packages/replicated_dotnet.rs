@@ -58,6 +58,7 @@ fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<()> {
     let mut pack = sdk.dotnet();
     pack.arg("pack").arg(root().join(SOURCES).join("Library"));
     pack.args(["-v:q", "-warnaserror", "-c", "Release"]).arg(format!("-p:Version={version}"));
+    pack.arg(format!("-p:SourceRevisionId={}", managed::commit()));
     pack.arg(format!("-p:RslOutput={}/", managed::output().display()));
     pack.arg(format!("-p:PackageOutputPath={}", feed.display()));
     pack.arg(format!("-p:NativeLibraries={}", runtimes.path().display()));

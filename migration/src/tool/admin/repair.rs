@@ -79,7 +79,10 @@ impl ResetTimeArgs {
                 now if !now.leads() => {
                     Err("the primary has changed meanwhile: repeat the command".to_owned())
                 }
-                now if now.said.passed >= asked.said.accepted.max(before.said.passed.next()) => {
+                // Under load the request may have waited for a later entry than that.
+                now if now.said.passed >= asked.said.accepted.max(before.said.passed.next())
+                    && !now.findings()?.is_time_ahead =>
+                {
                     Ok(Step::Done(()))
                 }
                 _ => Ok(Step::Waits("the new time is not committed yet".to_owned())),

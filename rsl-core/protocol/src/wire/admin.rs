@@ -165,6 +165,10 @@ pub struct Findings {
     pub is_under_repair: bool,
     /// It has found the first command that members have answered differently.
     pub knows_position: bool,
+    /// The time of the set, as far as it has executed, is well ahead of a majority of the clocks.
+    pub is_time_ahead: bool,
+    /// Its version and commit. Empty if it runs 1.0.0.
+    pub release: String,
 }
 
 /// A replica and its set.
@@ -485,7 +489,8 @@ impl Findings {
         put_text(&self.differences, out);
         [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
         self.service.put(out);
-        self.knows_position.put(out);
+        [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
+        put_text(&self.release, out);
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
@@ -496,8 +501,10 @@ impl Findings {
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
             service: Field::read(reader)?,
-            // 1.0.0 ends before it.
+            // The answer of 1.0.0 ends here.
             knows_position: Field::read(reader).unwrap_or_default(),
+            is_time_ahead: Field::read(reader).unwrap_or_default(),
+            release: text(reader).unwrap_or_default(),
         })
     }
 }

@@ -99,7 +99,8 @@ impl Administration {
             Request::Resume(offset) => return self.last_transfer.resume(&sender.name, *offset, into),
             Request::Wanted => return send(&self.wanted(), into),
             Request::Findings => {
-                let findings = self.replica.ask(LoopMessage::Findings);
+                let mut findings = self.replica.ask(LoopMessage::Findings);
+                findings.iter_mut().for_each(|findings| findings.release = crate::RELEASE.to_owned());
                 return send(&findings.map_or_else(|| failed(Refused::ShuttingDown), Answer::Findings), into);
             }
             _ if let Some(member) = Recipient::member(request) => {

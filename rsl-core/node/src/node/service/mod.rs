@@ -368,6 +368,7 @@ impl Service {
         findings.differences =
             peers.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();
         findings.knows_position = peers.summaries.findings.iter().any(|finding| finding.first.is_some());
+        findings.is_time_ahead = self.is_time_ahead(cx, now);
         findings.has_stopped = cx.state.differs();
         findings.is_under_repair = shared.repairs.lock().pending.is_some();
     }

@@ -67,4 +67,8 @@ impl Service {
         let skew = after(own, reached).as_secs_f64() - after(reached, own).as_secs_f64();
         Some((skew, after(shared.applied.lock().time, reached)))
     }
+
+    pub(super) fn is_time_ahead(&self, cx: &Context<impl Consensus>, now: Instant) -> bool {
+        self.skew(cx, now).is_some_and(|(_, ahead)| ahead > MAX_SKEW)
+    }
 }
