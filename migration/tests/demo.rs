@@ -40,6 +40,16 @@ fn a_killed_primary_loses_nothing_at_versions_2_and_5() {
 }
 
 #[test]
+fn a_newcomer_sees_both_kinds_of_service_with_their_pauses() {
+    let output = demo(&["--requests", "400"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text}");
+    let (new, ported) = text.split_once("A service ported from Azure RSL.").unwrap();
+    assert!(new.starts_with("A new service.") && ported.ends_with("executed exactly once\n"), "{text}");
+    assert_eq!([new, ported].map(|part| part.matches("Writes continued after").count()), [1, 1], "{text}");
+}
+
+#[test]
 fn one_replica_is_a_set_as_well() {
     let dir = tempfile::tempdir().unwrap();
     let kept = dir.path().join("kept");

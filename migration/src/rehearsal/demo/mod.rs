@@ -20,11 +20,28 @@ use run::Plan;
 pub(crate) const NO_EXEC_LOG: &str =
     "placeholder {execlog} is missing: the verdict compares what the replicas have executed";
 
+/// The runs of a demo without options: the name of the directory, the options of the replicas, and the heading.
+const KINDS: [(&str, &[&str], &str); 2] = [
+    (
+        "new",
+        &["--new-service", "--wait-for-all-founders"],
+        "A new service. Its replicas elect another primary as soon as their connections to the old one close.",
+    ),
+    (
+        "ported",
+        &[],
+        "A service ported from Azure RSL. Its replicas keep the old rule, and first wait for the election timeout: 4 s here.",
+    ),
+];
+
 /// Run a replicated service on this machine, kill its primary under load, and check that nothing was lost.
 ///
 /// Replica processes on loopback elect a primary and replicate requests. The primary is killed (SIGKILL) during the
 /// load and restarted, and a checkpoint is forced. At the end the exec logs of all replicas must agree in every
 /// decree, and every acknowledged request must have been executed exactly once. The exit code is then 0.
+///
+/// Without options, this happens twice: with the defaults of a new service, and with those of a service that is ported
+/// from Azure RSL.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Number of replicas, 1 to 9.
@@ -101,13 +118,19 @@ impl Args {
             let thumbprint = make_certificate(&certificates)?;
             template = template.with_tls(&thumbprint, &certificates);
         }
+        if self.is_tour() {
+            return self.tour(&template, place, &interrupted);
+        }
         let outcome = match self.scenario {
             Some(scenario) => {
                 let size = self.size as usize;
                 let watched = !self.json && std::io::stderr().is_terminal();
                 scenario.play(&template, self.protocol, size, &place.path, &interrupted, watched)
             }
-            None => self.kills_and_checkpoint(&template, &place.path, &interrupted),
+            None => {
+                let extra: &[&str] = if self.pipelining { &["--pipelining"] } else { &[] };
+                self.kills_and_checkpoint(&template, extra, &place.path, &interrupted)
+            }
         };
         let ok = outcome.as_ref().is_ok_and(report::Outcome::ok);
         let kept = place.close(ok);
@@ -128,6 +151,31 @@ impl Args {
 }
 
 impl Args {
+    /// Whether no option asks for one kind of set, or for the output of one run.
+    fn is_tour(&self) -> bool {
+        let names_set =
+            self.protocol.is_some() || self.from.is_some() || self.scenario.is_some() || self.pipelining;
+        !names_set && self.host.is_empty() && self.dir.is_none() && !self.json
+    }
+
+    /// Runs the demo for each kind of service, and tells in plain words what has happened.
+    fn tour(&self, template: &Template, place: WorkDir, interrupted: &AtomicBool) -> Result<bool, String> {
+        for (name, extra, about) in KINDS {
+            output::print_line(about);
+            let outcome = self.kills_and_checkpoint(template, extra, &place.path.join(name), interrupted);
+            outcome.iter().for_each(|outcome| output::print_line(outcome.story()));
+            if !outcome.as_ref().is_ok_and(report::Outcome::ok) {
+                let kept = place.close(false).unwrap_or_default();
+                let outcome =
+                    outcome.map_err(|error| format!("{error} (files kept in {})", kept.display()))?;
+                output::print(outcome.text(Some(&kept)));
+                return Ok(false);
+            }
+        }
+        output::print(report::OK);
+        Ok(true)
+    }
+
     /// The template of the first host, and those of the others in a mixed set.
     fn templates(&self) -> Result<(Template, Vec<Template>), String> {
         let own = Template::rsl_replica(&std::env::current_exe().map_err(|error| error.to_string())?);
@@ -143,6 +191,7 @@ impl Args {
     fn kills_and_checkpoint(
         &self,
         template: &Template,
+        extra: &[&str],
         dir: &Path,
         interrupted: &AtomicBool,
     ) -> Result<report::Outcome, String> {
@@ -158,7 +207,7 @@ impl Args {
             size: self.size as usize,
             kills: self.kills,
             show_progress: !self.json,
-            extra: self.pipelining.then(|| "--pipelining".to_owned()).into_iter().collect(),
+            extra: extra.iter().map(|word| (*word).to_owned()).collect(),
         };
         run::run(template, start, &plan, dir, interrupted)
     }

@@ -12,6 +12,9 @@ use crate::hosts::host::private;
 /// The state of a replica outside the set.
 pub(crate) const INACTIVE: &str = "PaxosInactive";
 
+/// The last line after a run without problems.
+pub(super) const OK: &str = "ok: all replicas agree, every acknowledged request was executed exactly once\n";
+
 /// The result of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
@@ -126,7 +129,30 @@ impl Outcome {
         result
     }
 
-    /// The result as human-readable text.
+    /// What has happened, for a reader who knows none of our terms.
+    pub(super) fn story(&self) -> String {
+        let mut lines = vec![format!(
+            "{} replicas confirmed {} writes to a client.",
+            self.replicas.len(),
+            self.acknowledged
+        )];
+        let pause = |pause: &Duration| {
+            format!("The primary was killed meanwhile. Writes continued after {} ms.", pause.as_millis())
+        };
+        lines.extend(self.failovers.iter().map(pause));
+        if self.executed > self.acknowledged {
+            let more = self.executed - self.acknowledged;
+            lines.push(format!(
+                "{more} more writes were stored, but the primary died before it could confirm them."
+            ));
+        }
+        if self.ok() {
+            lines.push("In the end all replicas had the same state, and no confirmed write was lost or applied twice.".to_owned());
+        }
+        lines.iter().map(|line| format!("  {line}\n")).collect()
+    }
+
+    /// The result as a table and a line for each finding.
     pub(crate) fn text(&self, kept: Option<&Path>) -> String {
         let mut table = Table::new();
         table.load_preset(presets::UTF8_FULL_CONDENSED);
@@ -159,11 +185,7 @@ impl Outcome {
         if let Some(dir) = kept {
             text += &format!("files kept in {}\n", Escaped(dir.display()));
         }
-        text += if self.ok() {
-            "ok: all replicas agree, every acknowledged request was executed exactly once\n"
-        } else {
-            "FAILED\n"
-        };
+        text += if self.ok() { OK } else { "FAILED\n" };
         text
     }
 }
