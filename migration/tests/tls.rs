@@ -64,3 +64,23 @@ fn a_replica_answers_its_own_kind_only() {
         assert_eq!(refused.status.code(), Some(6), "{refused:?}");
     }
 }
+
+/// The legacy library finds no certificate that is not installed on its machine, and then runs without TLS.
+#[test]
+fn a_rehearsal_takes_a_given_certificate_and_names_a_host_that_lacks_it() {
+    let dir = tempfile::tempdir().unwrap();
+    make_certificate(dir.path()).unwrap();
+    let (file, program) = (dir.path().join("rsl.pem"), env!("CARGO_BIN_EXE_rsl"));
+    let rehearse =
+        |more: &[&str]| rsl(&[&["upgrade", "classic-3", "--tls"], more].concat(), Path::new("/nowhere"));
+    let given = rehearse(&["--certificate", file.to_str().unwrap()]);
+    assert!(given.status.success(), "{given:?}");
+
+    let without_tls = format!(
+        "sh -c 'exec \"$0\" replica --id $1 --dir $2 --version $3 --members $4 --control $5' {program} \
+         {{id}} {{dir}} {{version}} {{members}} {{control}} {{execlog}}"
+    );
+    let refused = rehearse(&["--old", &without_tls, "--dir", dir.path().join("kept").to_str().unwrap()]);
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains("does not answer over TLS") && said.contains("--certificate"), "{refused:?}");
+}

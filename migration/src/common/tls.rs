@@ -1,6 +1,7 @@
 //! TLS for the tools: the options that all of them share, and certificates for rehearsals.
 
 use std::ffi::OsString;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
@@ -9,6 +10,8 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use rsl_core::net::tls::Thumbprint;
 use rsl_core::replica::{CertificateSource, Tls};
 use rsl_core::settings::{ALL, Setting, configure_tls, unknown_variables};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::common::output;
 
@@ -130,6 +133,22 @@ pub fn make_certificate(directory: &Path) -> Result<String, String> {
     let text = certificate.pem() + &key.serialize_pem();
     std::fs::write(directory.join("rsl.pem"), text).map_err(|error| failed(&error))?;
     Ok(Thumbprint::sha1(certificate.der()).to_string())
+}
+
+/// Like [`make_certificate`], with the certificate and the key of this PEM file.
+pub(crate) fn copy_certificate(file: &Path, directory: &Path) -> Result<String, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+    let text = crate::common::text_input::read_file(file).map_err(|error| failed(&error))?;
+    let certificate = CertificateDer::from_pem_slice(text.as_bytes())
+        .map_err(|_| failed(&"it has no certificate in PEM form"))?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|_| failed(&"it has no private key in PEM form without a password"))?;
+    std::fs::create_dir_all(directory).map_err(|error| failed(&error))?;
+    // The copy is for its owner alone.
+    let mut copy = tempfile::NamedTempFile::new_in(directory).map_err(|error| failed(&error))?;
+    copy.write_all(text.as_bytes()).map_err(|error| failed(&error))?;
+    copy.persist(directory.join("rsl.pem")).map_err(|error| failed(&error))?;
+    Ok(Thumbprint::sha1(&certificate).to_string())
 }
 
 /// Returns TLS settings that use a certificate from [`make_certificate`].

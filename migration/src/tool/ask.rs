@@ -49,11 +49,6 @@ pub(crate) fn for_all<T: Sync, A: Send>(
     answers
 }
 
-/// Queries every replica and returns the answers in the order of `names`.
-pub(crate) fn ask_all(names: &[String], timeout: Duration) -> Vec<Result<Answer, String>> {
-    for_all(names, |name| find(name, timeout).map(|(_, answer)| answer))
-}
-
 /// Queries the replica at `HOST:PORT`, and returns its learn port too. The port may be its packet port, if the learn port is the
 /// next one.
 pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {

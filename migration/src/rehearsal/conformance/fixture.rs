@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::checks::{Failure, ensure};
 use crate::hosts::exec_log::{self, Row};
 use crate::hosts::host::ports::{self, PortLease};
-use crate::hosts::host::{Control, Host, HostSettings, Member, Template, private};
+use crate::hosts::host::{Control, Host, HostError, HostSettings, Member, Template, private};
 
 /// The timeout for operations that take milliseconds on an idle machine.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
@@ -106,6 +106,15 @@ impl Fixture {
         let status = status
             .ok_or_else(|| Failure::broken(format!("the host is still running; it printed: {printed}")))?;
         Ok((status, printed))
+    }
+
+    /// Runs a host until it is ready. Returns its exit status if it ends before that.
+    pub(crate) fn ready_or_exit(&self, settings: HostSettings) -> Result<Option<ExitStatus>, Failure> {
+        match Host::start(&self.template, settings)?.wait_ready(SOON) {
+            Ok(()) => Ok(None),
+            Err(HostError::Ended { status, .. }) => Ok(Some(status)),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Starts one host with these settings and waits until it answers.

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use rsl_core::net::learn::{LearnTimeouts, status_with};
 use rsl_core::replica::Tls;
+use rsl_core::types::ProtocolVersion;
+use rsl_core::wire::{Header, Message};
 use serde_json::Value;
 
 use super::checks::{Check, Findings};
@@ -25,6 +28,8 @@ use crate::rehearsal::demo::report::{INACTIVE, Replica};
 /// The argument that starts a host without a member list.
 const WITHOUT_LIST: &str = "--new-api";
 const READY: Duration = Duration::from_secs(60);
+/// How long a host that is ready may take to answer over TLS.
+const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout for every wait in a step.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) const LOOK: Duration = Duration::from_millis(20);
@@ -103,6 +108,27 @@ pub(super) fn text(error: HostError) -> String {
 
 pub(super) fn number(status: &Value, field: &str) -> u64 {
     status[field].as_u64().unwrap_or_default()
+}
+
+/// Fails if a host that has just started does not answer over TLS. No later step could tell why the set has no primary.
+fn check_tls(member: &Member, tls: &Tls) -> Result<(), String> {
+    let query = Message::StatusQuery(Header::anonymous(ProtocolVersion::V1));
+    let timeouts = LearnTimeouts { connect: TLS_TIMEOUT, send: TLS_TIMEOUT, receive: TLS_TIMEOUT };
+    let begun = Instant::now();
+    loop {
+        match status_with(member.learn_address(), &query, timeouts, tls) {
+            Ok(_) => return Ok(()),
+            // Its learn port may open a moment after READY.
+            Err(_) if begun.elapsed() < TLS_TIMEOUT => std::thread::sleep(LOOK),
+            Err(error) => {
+                return Err(format!(
+                    "replica {} does not answer over TLS: {error}. The legacy library takes its certificate only from the \
+                     certificate store of the machine: install one there, and pass it as a PEM file with --certificate",
+                    member.id
+                ));
+            }
+        }
+    }
 }
 
 impl<'a> Fleet<'a> {
@@ -187,6 +213,9 @@ impl<'a> Fleet<'a> {
                     };
                     format!("{side} host: {error}{hint}")
                 })?;
+                if hosts.tls.is_enabled() && !outside {
+                    check_tls(member, &hosts.tls).map_err(|error| format!("{side} host: {error}"))?;
+                }
             }
             fleet.traffic.add(&member.id, lease.first());
             fleet.sampler.add(&member.id, lease.first());

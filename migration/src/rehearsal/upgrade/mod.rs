@@ -104,6 +104,10 @@ pub(crate) struct Args {
     /// Protect all connections with TLS. The replicas share a certificate that is made for the rehearsal.
     #[arg(long)]
     tls: bool,
+    /// With --tls: use the certificate and the key in this PEM file. The legacy library reads only the certificate store
+    /// of its machine, so it needs a certificate that is installed there as well.
+    #[arg(long, value_name = "FILE", requires = "tls")]
+    certificate: Option<PathBuf>,
     /// For `soak`: how long to run random steps, such as 90s or 10m.
     #[arg(long, value_name = "TIME", default_value_t = 60, value_parser = seconds(1..=1_000_000))]
     seconds: u64,
@@ -182,7 +186,11 @@ impl Args {
         let place = WorkDir::create("rsl-upgrade-", self.dir.as_ref()).map_err(Failure::Run)?;
         if self.tls {
             let certificates = place.path.join("certificates");
-            let thumbprint = make_certificate(&certificates).map_err(Failure::Run)?;
+            let thumbprint = match &self.certificate {
+                Some(file) => tls::copy_certificate(file, &certificates)
+                    .map_err(|why| Failure::Usage(format!("--certificate {why}")))?,
+                None => make_certificate(&certificates).map_err(Failure::Run)?,
+            };
             hosts.old = hosts.old.with_tls(&thumbprint, &certificates);
             hosts.new = hosts.new.with_tls(&thumbprint, &certificates);
             hosts.tls = tls::with_certificate(&thumbprint, certificates).map_err(Failure::Run)?;
