@@ -160,6 +160,11 @@ impl World<'_> {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
             self.nodes.iter().for_each(|node| node.disk.set_broken(false));
         }
+        if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2 {
+            // A lossy network may carry less than the clients submit. The primary's queue then grows without end, and the requests of a
+            // repair wait in it like any others.
+            self.network.calm();
+        }
         self.course.position = self.checker.population.planted.first().copied();
         let is_over = match (incident, self.course.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
