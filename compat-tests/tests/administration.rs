@@ -19,8 +19,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 use test_support::until_ok;
 
-const PATIENCE: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[test]
 #[cfg(unix)]
@@ -71,14 +73,14 @@ fn windows_service_without_tls() {
     set.tool = Box::new(move || windows::wine(&rsl));
     let directory = set.base.path().join("1");
     let name = directory.to_str().unwrap();
-    set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
     assert_eq!(set.run(&["checkpoint", name])["member"], "1");
     set.cluster.kill(0);
     assert!(directory.join("admin.sock").is_file());
     let why = set.run(&["member", "list", name])["error"].to_string();
     assert!(why.contains("its replica must run"), "{why}");
-    set.cluster.restart(0, PATIENCE).unwrap();
-    set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    set.cluster.restart(0, READY_TIMEOUT).unwrap();
+    set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
     assert_eq!(set.run(&["member", "list", name])["primary"], "1");
     set.operate();
 }
@@ -95,7 +97,7 @@ fn administration_is_off_by_default() {
 #[cfg(unix)]
 fn a_primary_with_voting_peers_does_not_save_unasked() {
     let mut set = Set::founded_by(2, rust().with_arguments(["--admin"]), false, tempfile::tempdir().unwrap());
-    let primary = set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    let primary = set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
     let dirs = [primary, 1 - primary].map(|place| set.base.path().join(&set.members[place].id));
     let has_checkpoint = |dir: &PathBuf| {
         dir.read_dir().unwrap().any(|file| file.unwrap().path().extension().is_some_and(|end| end == "codex"))
@@ -118,7 +120,7 @@ fn a_primary_with_voting_peers_does_not_save_unasked() {
 #[cfg(unix)]
 fn under_a_legacy_primary_a_backup_works_and_other_commands_refuse_at_once() {
     let mut set = beside_legacy(1, &["--admin"]);
-    let answer = set.cluster.control(1).unwrap().ask("replicate-random 20 32", PATIENCE).unwrap();
+    let answer = set.cluster.control(1).unwrap().ask("replicate-random 20 32", ANSWER_TIMEOUT).unwrap();
     assert_eq!(answer["executed"], 20);
     let backup = set.base.path().join("backup");
     let copied = set.done(&["backup"], &[backup.to_str().unwrap()]);
@@ -156,11 +158,11 @@ fn beside_legacy(place: usize, arguments: &[&str]) -> Set {
     let mut set = Set::founded_by(2, mixed, false, tempfile::tempdir().unwrap());
     let mut asked = None::<Instant>;
     set.until("the member leads", |set| {
-        let leads = set.cluster.wait_primary(PATIENCE, || false).unwrap() == Some(place);
+        let leads = set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap() == Some(place);
         // Asking is easily lost [HARD-332].
         if !leads && asked.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
             asked = Some(Instant::now());
-            set.cluster.control(place).unwrap().ask("promote", PATIENCE).unwrap();
+            set.cluster.control(place).unwrap().ask("promote", ANSWER_TIMEOUT).unwrap();
         }
         leads
     });
@@ -221,9 +223,12 @@ impl Set {
             log_dir: base.path().to_owned(),
             extra: (!members[..count].contains(member)).then(|| "--new-api".to_owned()).into_iter().collect(),
         };
-        let cluster =
-            Cluster::start(&template, members.iter().zip(&leases[5..]).map(settings).collect(), PATIENCE)
-                .unwrap();
+        let cluster = Cluster::start(
+            &template,
+            members.iter().zip(&leases[5..]).map(settings).collect(),
+            READY_TIMEOUT,
+        )
+        .unwrap();
         let tool = Box::new(|| Command::new(native::rsl().unwrap()));
         Set { cluster, members, named: 0, options: Vec::new(), tool, base, leases }
     }
@@ -241,7 +246,7 @@ impl Set {
         let mut child = command.args(words).arg("--json").stdout(Stdio::piped()).spawn().unwrap();
         while child.try_wait().unwrap().is_none() {
             self.cluster.watch().unwrap();
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let output = child.wait_with_output().unwrap();
         let answer: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -298,7 +303,7 @@ impl Set {
         let backup = self.base.path().join("my backup");
         let calls = load.stop();
         self.done(&["backup"], &[backup.to_str().unwrap()]);
-        let primary = self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+        let primary = self.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
         let state = self.cluster.status(primary).unwrap();
         (0..5).for_each(|place| self.cluster.kill(place));
         self.check(&calls);
@@ -318,9 +323,9 @@ impl Set {
             let settings = self.cluster.settings_mut(place);
             (settings.dir, settings.members, settings.extra) =
                 (into.join(&member.id), members.clone(), Vec::new());
-            self.cluster.restart(place, PATIENCE).unwrap();
+            self.cluster.restart(place, READY_TIMEOUT).unwrap();
         }
-        let primary = self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+        let primary = self.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
         let restored = self.cluster.status(primary).unwrap();
         assert_eq!([&restored["count"], &restored["hash"]], [&state["count"], &state["hash"]]);
     }
@@ -419,12 +424,12 @@ impl Load {
             std::thread::spawn(move || {
                 let (mut calls, mut sent) = (Vec::new(), 0_u64);
                 for port in ports.iter().cycle().take_while(|_| !ends.load(Ordering::SeqCst)) {
-                    let mut control = Control::connect("host", *port, LOOK).ok();
+                    let mut control = Control::connect("host", *port, POLL_INTERVAL).ok();
                     while let Some(host) = control.as_mut().filter(|_| !ends.load(Ordering::SeqCst)) {
                         sent += 1;
                         let (request, began) = (format!("11{number:02x}{sent:016x}"), Instant::now());
                         if host
-                            .ask(&format!("replicate {request}"), PATIENCE)
+                            .ask(&format!("replicate {request}"), ANSWER_TIMEOUT)
                             .is_ok_and(|answer| answer["executed"] == 1)
                         {
                             calls.push(Call { request, began, ended: Instant::now() });
@@ -432,7 +437,7 @@ impl Load {
                         } else {
                             control = None;
                         }
-                        std::thread::sleep(LOOK / 2);
+                        std::thread::sleep(POLL_INTERVAL / 2);
                     }
                 }
                 calls

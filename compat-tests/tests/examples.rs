@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use test_support::{until, until_ok};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs cargo on an example, and returns its program.
 fn cargo(action: &str, name: &str) -> PathBuf {
@@ -55,7 +56,7 @@ impl Drop for Member {
 /// Status and text of an answer.
 fn ask(id: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", 8000 + id)).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT)).ok()?;
     let length = body.len();
     write!(
         stream,
@@ -106,7 +107,7 @@ fn the_http_store_survives_its_leader() {
         members[place].0.wait().unwrap();
         put(other, "/keys/shape", "round");
         members[place] = Member::start(&program, leader, directory.path());
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + REJOIN_TIMEOUT;
         while ask(leader, "GET", "/keys/shape", "") != Some((200, "round".to_owned())) {
             assert!(Instant::now() < end, "member {leader} does not come back");
         }

@@ -20,8 +20,8 @@ use rsl_core::types::{self, Ballot, Decree, MemberId, ProtocolVersion};
 use rsl_core::wire::{Header, LogRange, Message, PACKET_HEADER_SIZE, StatusResponse};
 use serde_json::Value;
 
-/// Nothing is waited for longer than this.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long the server may take to accept a connection, and to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The receive timeout of our learn port here; the legacy replicas ran with 5 s.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A busy machine may take as long for an answer, though not every time.
@@ -108,7 +108,7 @@ impl Replica {
         // Refused when the connection is closed already.
         let asked = client.write_all(query);
         client.set_nonblocking(true)?;
-        let (mut answer, end) = (Vec::new(), Instant::now() + PATIENCE);
+        let (mut answer, end) = (Vec::new(), Instant::now() + ANSWER_TIMEOUT);
         let size = usize::try_from(response(self.version, &header(self.version)?).encoded_len())?
             + PACKET_HEADER_SIZE;
         let mut looks = 0;
@@ -264,8 +264,8 @@ fn request(name: &str, version: ProtocolVersion) -> Result<Vec<u8>, Failed> {
 
 /// Everything that comes back until the server closes; a reset counts as a close.
 fn ask(server: SocketAddrV4, request: &[u8]) -> Result<Vec<u8>, Failed> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::V4(server), PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::V4(server), ANSWER_TIMEOUT)?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.write_all(request)?;
     let mut answer = Vec::new();
     match stream.read_to_end(&mut answer) {

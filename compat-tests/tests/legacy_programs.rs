@@ -13,7 +13,7 @@ use compat_tests::{managed, native};
 use libtest_mimic::{Arguments, Failed, Trial};
 
 /// How long a program may take.
-const PATIENCE: Duration = Duration::from_secs(240);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A test over the directory of the programs' sources.
 type Test = fn(&Path) -> Result<(), Failed>;
@@ -118,7 +118,7 @@ impl Drop for Running {
 }
 
 fn wait(what: &str, mut done: impl FnMut() -> Result<bool, Failed>) -> Result<(), Failed> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + PROGRAM_TIMEOUT;
     while !done()? {
         if Instant::now() >= deadline {
             return Err(format!("waited in vain for {what}").into());

@@ -14,10 +14,11 @@ use migration::host::{Cluster, HostError, HostSettings, Member, Template};
 use migration::tls::make_certificate;
 use serde_json::Value;
 
-const READY: Duration = Duration::from_secs(60);
-/// Everything that is waited for.
-const PATIENCE: Duration = Duration::from_secs(90);
-const LOOK: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
@@ -42,13 +43,13 @@ fn three_languages(version: u16, tls: bool) -> Result<(), Failed> {
     for place in 0..3 {
         // The answer of a primary that dies does not come.
         let primary = set.primary()?;
-        set.cluster.control(primary)?.send("replicate-random 2000 100 64", PATIENCE)?;
+        set.cluster.control(primary)?.send("replicate-random 2000 100 64", ANSWER_TIMEOUT)?;
         set.cluster.kill(place);
         if primary != place {
-            set.cluster.control(primary)?.receive(PATIENCE)?;
+            set.cluster.control(primary)?.receive(ANSWER_TIMEOUT)?;
         }
         set.load(100)?;
-        set.cluster.restart(place, READY)?;
+        set.cluster.restart(place, READY_TIMEOUT)?;
         set.settle()?;
     }
     set.checkpoint()?;
@@ -129,7 +130,7 @@ impl Set {
                 extra: Vec::new(),
             });
         }
-        Ok(Set { cluster: Cluster::start(&template, all, READY)?, members, _ports: leases })
+        Ok(Set { cluster: Cluster::start(&template, all, READY_TIMEOUT)?, members, _ports: leases })
     }
 
     fn status(&mut self, place: usize) -> Option<Value> {
@@ -138,11 +139,11 @@ impl Set {
     }
 
     fn primary(&mut self) -> Result<usize, Failed> {
-        self.cluster.wait_primary(PATIENCE, || false)?.ok_or_else(|| "no primary".into())
+        self.cluster.wait_primary(ELECTION_TIMEOUT, || false)?.ok_or_else(|| "no primary".into())
     }
 
     fn ask(&mut self, place: usize, command: &str) -> Result<Value, HostError> {
-        let answer = self.cluster.control(place).and_then(|control| control.ask(command, PATIENCE));
+        let answer = self.cluster.control(place).and_then(|control| control.ask(command, ANSWER_TIMEOUT));
         if answer.is_err() {
             self.cluster.disconnect(place);
         }
@@ -252,7 +253,7 @@ impl Set {
         what: &str,
         mut done: impl FnMut(&mut Self) -> Result<bool, Failed>,
     ) -> Result<(), Failed> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
             if done(self)? {
                 return Ok(());
@@ -262,7 +263,7 @@ impl Set {
                 let states: Vec<String> = (0..3).map(|place| format!("{:?}", self.status(place))).collect();
                 return Err(format!("waited in vain for {what}: {}", states.join("; ")).into());
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

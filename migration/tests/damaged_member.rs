@@ -2,29 +2,22 @@
 //! sends, the others must keep serving [HARD-391]. Our replica detects most of this damage. The
 //! legacy library, here its model, trusts the number and spreads it.
 
+mod fixture;
+
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use migration::host::{Cluster, HostSettings, Template};
 use rsl_core::format::{CheckpointHeader, Promise};
 use rsl_core::types::{Ballot, Decree, Position};
 use test_support::until;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::fixture::{ANSWER_TIMEOUT, Plan, Set, legacy, newest_file, ours};
+
 /// How long the others may take to serve without interruption again.
 const LIMIT: Duration = Duration::from_secs(40);
 /// How long they must then keep serving.
 const STEADY: Duration = Duration::from_millis(1_500);
-
-/// The newest checkpoint of a directory.
-fn checkpoint(dir: &Path) -> PathBuf {
-    let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
-    let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let checkpoints = files.filter(|path| path.extension().is_some_and(|extension| extension == "codex"));
-    checkpoints.max_by_key(number).expect("a checkpoint")
-}
 
 /// Returns the checkpoint with a modified header and an unchanged body.
 fn with_header(bytes: &[u8], change: impl FnOnce(&mut CheckpointHeader)) -> Vec<u8> {
@@ -73,61 +66,54 @@ fn promise(id: u32, missing: Option<Decree>) -> Vec<u8> {
 }
 
 /// Whether the current primary executes a few requests.
-fn serves(cluster: &mut Cluster) -> bool {
-    let Some(primary) = cluster.primary() else { return false };
-    let answer =
-        cluster.control(primary).and_then(|control| control.ask("replicate-random 5 100 5 3000", PATIENCE));
+fn serves(set: &mut Set) -> bool {
+    let Some(primary) = set.cluster.primary() else { return false };
+    let answer = set
+        .cluster
+        .control(primary)
+        .and_then(|control| control.ask("replicate-random 5 100 5 3000", ANSWER_TIMEOUT));
     answer.is_ok_and(|answer| answer["executed"] == 5)
 }
 
 /// [HARD-391] [HARD-306] [HARD-307] [HARD-343]
 #[test]
 fn one_damaged_number_stops_nobody() {
-    let base = tempfile::tempdir().unwrap();
-    let (settings, _leases) = HostSettings::three_on_loopback(base.path(), 6, &[]).unwrap();
-    let program = Path::new(env!("CARGO_BIN_EXE_rsl"));
-    let (ours, old) = (Template::rsl_replica(program), Template::rsl_legacy_model(program));
-    let mut cluster = Cluster::start(&ours, settings, PATIENCE).unwrap();
-    let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
+    let mut set = Plan::new(3, &[]).start(&ours());
+    let primary = set.wait_for_primary();
     let damaged = (primary + 1) % 3;
-    let dir = cluster.host(damaged).settings().dir.clone();
+    let dir = set.dir(damaged);
     // Write more than one log file holds, so that the secondaries save checkpoints.
     for _ in 0..3 {
-        let answer = cluster.control(primary).unwrap().ask("replicate-random 60 20000 10", PATIENCE).unwrap();
-        assert_eq!(answer["executed"], 60);
+        assert_eq!(set.ask(primary, "replicate-random 60 20000 10")["executed"], 60);
     }
-    until(|| {
-        fs::read_dir(&dir)
-            .unwrap()
-            .any(|entry| entry.unwrap().path().extension().is_some_and(|it| it == "codex"))
-    });
+    until(|| newest_file(&dir, "codex").is_some());
     for (name, (file, change), is_old) in
         DAMAGES.iter().flat_map(|(name, it)| [(name, it, false), (name, it, true)])
     {
         if is_old && *file == "promise.dat" {
             continue; // It does not know that file.
         }
-        cluster.kill(damaged);
-        cluster.set_template(damaged, if is_old { &old } else { &ours });
-        let path = if *file == CHECKPOINT { checkpoint(&dir) } else { dir.join(file) };
+        set.cluster.kill(damaged);
+        set.cluster.set_template(damaged, &if is_old { legacy() } else { ours() });
+        let path = if *file == CHECKPOINT { newest_file(&dir, "codex").unwrap() } else { dir.join(file) };
         let before = fs::read(&path).ok();
         fs::write(&path, change(before.as_deref().unwrap_or_default())).unwrap();
         // Refusing to start is acceptable too.
-        let started = cluster.restart(damaged, Duration::from_secs(5)).is_ok();
+        let started = set.cluster.restart(damaged, Duration::from_secs(5)).is_ok();
         let (deadline, mut since) = (Instant::now() + LIMIT, None);
         while since.is_none_or(|since: Instant| since.elapsed() < STEADY) {
             assert!(
                 Instant::now() < deadline,
                 "{name}, old library: {is_old}: the others do not serve; it has started: {started}"
             );
-            if serves(&mut cluster) {
+            if serves(&mut set) {
                 since.get_or_insert_with(Instant::now);
             } else {
                 since = None;
                 std::thread::sleep(Duration::from_millis(50));
             }
         }
-        cluster.kill(damaged);
+        set.cluster.kill(damaged);
         match before {
             Some(bytes) => fs::write(&path, bytes).unwrap(),
             None => drop(fs::remove_file(&path)),

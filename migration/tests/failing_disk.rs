@@ -3,22 +3,25 @@
 
 #![cfg(unix)]
 
-use std::path::Path;
+mod fixture;
+
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use migration::exec_log::{self, History};
-use migration::host::ports::{self, PortLease};
-use migration::host::{Control, Host, HostSettings, Member, Template};
+use migration::host::{Control, Host, HostSettings, Template};
 use migration::random_requests::Random;
 use serde_json::Value;
 use test_support::until_ok;
 
-const LONG: Duration = Duration::from_secs(60);
+use crate::fixture::{ANSWER_TIMEOUT, EXIT_TIMEOUT, Plan, READY_TIMEOUT, RETRY_TIMEOUT, RSL, ours, state};
 
-/// Three hosts, of which one may be started through a wrapper.
-struct Set {
+/// Three hosts, of which one may be started through a wrapper. The fixture's set does not fit, because it treats the exit
+/// that these tests wait for as an error.
+struct Hosts {
     hosts: Vec<Host>,
-    _leases: Vec<PortLease>,
+    /// Holds the ports.
+    _plan: Plan,
     /// Seeds of acknowledged batches, each of [`BATCH`] requests.
     acknowledged: Vec<u64>,
     next_seed: u64,
@@ -27,40 +30,28 @@ struct Set {
 const BATCH: u64 = 20;
 const SIZE: usize = 2000;
 
-impl Set {
-    fn start(dir: &Path, templates: [&Template; 3], dirs: [&Path; 3]) -> Set {
-        let leases = ports::lease(6).unwrap();
-        let members: Vec<Member> = (0..3)
-            .map(|place| Member::on_loopback((101 + place).to_string(), leases[place].first()))
-            .collect();
-        let mut hosts: Vec<Host> = (0..3)
-            .map(|place| {
-                let settings = HostSettings {
-                    member: members[place].clone(),
-                    dir: dirs[place].to_owned(),
-                    version: 6,
-                    members: members.clone(),
-                    control_port: leases[3 + place].first(),
-                    log_dir: dir.to_owned(),
-                    // Keep everything in one log file, so that it reaches the size limit.
-                    extra: ["--maxLogLenMB", "100"].map(str::to_owned).to_vec(),
-                };
-                Host::start(templates[place], settings).unwrap()
-            })
-            .collect();
+impl Hosts {
+    fn start(dir: &Path, templates: [&Template; 3], dirs: &[PathBuf; 3]) -> Hosts {
+        // Keep everything in one log file, so that it reaches the size limit.
+        let plan = Plan::with_ids(dir, &["101", "102", "103"], &["--maxLogLenMB", "100"]);
+        let settings = |place: usize| HostSettings { dir: dirs[place].clone(), ..plan.hosts[place].clone() };
+        let mut hosts: Vec<Host> =
+            (0..3).map(|place| Host::start(templates[place], settings(place)).unwrap()).collect();
         for host in &mut hosts {
-            host.wait_ready(LONG).unwrap();
+            host.wait_ready(READY_TIMEOUT).unwrap();
         }
-        Set { hosts, _leases: leases, acknowledged: Vec::new(), next_seed: 1 }
+        Hosts { hosts, _plan: plan, acknowledged: Vec::new(), next_seed: 1 }
     }
 
     fn control(&self, place: usize) -> Control {
-        self.hosts[place].control(LONG).unwrap()
+        self.hosts[place].control(ANSWER_TIMEOUT).unwrap()
     }
 
     fn status(&mut self, place: usize) -> Option<Value> {
         let running = self.hosts[place].exit_status().is_none() && self.hosts[place].pid().is_some();
-        running.then(|| self.hosts[place].control(LONG).ok()?.ask("status", LONG).ok()).flatten()
+        running
+            .then(|| self.hosts[place].control(ANSWER_TIMEOUT).ok()?.ask("status", ANSWER_TIMEOUT).ok())
+            .flatten()
     }
 
     fn primary(&mut self) -> usize {
@@ -77,10 +68,10 @@ impl Set {
 
     /// Promotes a replica and waits until it is the primary.
     fn make_primary(&mut self, wanted: usize) {
-        let deadline = Instant::now() + LONG;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         while self.primary() != wanted {
             assert!(Instant::now() < deadline, "the wanted replica is not promoted");
-            self.control(wanted).ask("promote", LONG).unwrap();
+            self.control(wanted).ask("promote", ANSWER_TIMEOUT).unwrap();
             std::thread::sleep(Duration::from_millis(500));
         }
     }
@@ -90,8 +81,8 @@ impl Set {
         let seed = self.next_seed;
         self.next_seed += 2;
         let command = format!("replicate-random {BATCH} {SIZE} {BATCH} 20000 {seed}");
-        let Ok(mut control) = self.hosts[place].control(LONG) else { return false };
-        let Ok(answer) = control.ask(&command, LONG) else { return false };
+        let Ok(mut control) = self.hosts[place].control(ANSWER_TIMEOUT) else { return false };
+        let Ok(answer) = control.ask(&command, ANSWER_TIMEOUT) else { return false };
         let all = answer["executed"] == BATCH;
         if all {
             self.acknowledged.push(seed);
@@ -102,10 +93,7 @@ impl Set {
     /// Waits until all hosts have the same state, then merges their exec logs into one history.
     fn settled_history(&mut self) -> History {
         until_ok(|| {
-            let states: Vec<(Value, Value)> = (0..3)
-                .filter_map(|place| self.status(place))
-                .map(|status| (status["count"].clone(), status["hash"].clone()))
-                .collect();
+            let states: Vec<_> = (0..3).filter_map(|place| Some(state(&self.status(place)?))).collect();
             if states.len() == 3 && states.iter().all(|state| *state == states[0]) {
                 return Ok(());
             }
@@ -131,31 +119,26 @@ impl Set {
     }
 }
 
-fn rsl() -> Template {
-    Template::rsl_replica(Path::new(env!("CARGO_BIN_EXE_rsl")))
-}
-
 /// `rsl replica` with a file size limit. Writes beyond it fail, as on a full disk.
 fn rsl_with_file_limit(kib: u32) -> Template {
     let shell = format!("trap \"\" XFSZ; ulimit -f {}; exec \"$0\" \"$@\"", kib * 2);
     let text = format!(
-        "sh -c '{shell}' {} replica --id {{id}} --dir {{dir}} --version {{version}} --members {{members}} \
-         --control {{control}} --events {{events}} --execlog {{execlog}}",
-        env!("CARGO_BIN_EXE_rsl")
+        "sh -c '{shell}' {RSL} replica --id {{id}} --dir {{dir}} --version {{version}} --members {{members}} \
+         --control {{control}} --events {{events}} --execlog {{execlog}}"
     );
     Template::parse(&text).unwrap()
 }
 
 /// Applies load until `failing` stops on its own. Checks that it says why, and that the others keep
 /// serving.
-fn fails_alone(set: &mut Set, failing: usize) {
-    let deadline = Instant::now() + 2 * LONG;
+fn fails_alone(set: &mut Hosts, failing: usize) {
+    let deadline = Instant::now() + 2 * RETRY_TIMEOUT;
     while set.hosts[failing].exit_status().is_none() {
         let primary = set.primary();
         set.submit(primary);
         assert!(Instant::now() < deadline, "it never noticed that its log cannot be written");
     }
-    let status = set.hosts[failing].wait_exit(LONG).unwrap();
+    let status = set.hosts[failing].wait_exit(EXIT_TIMEOUT).unwrap();
     assert!(!status.success(), "{status}");
     // Background threads copy its output to the file, and may lag.
     let log = || std::fs::read_to_string(set.hosts[failing].settings().output()).unwrap();
@@ -166,7 +149,7 @@ fn fails_alone(set: &mut Set, failing: usize) {
     assert!(printed.contains("log"), "it does not say why it stopped: {printed}");
     assert!(!set.acknowledged.is_empty(), "nothing was acknowledged before");
     // The others must acknowledge five more batches, whichever of them is primary.
-    let (wanted, deadline) = (set.acknowledged.len() + 5, Instant::now() + LONG);
+    let (wanted, deadline) = (set.acknowledged.len() + 5, Instant::now() + RETRY_TIMEOUT);
     while set.acknowledged.len() < wanted {
         let others = set.primary();
         assert_ne!(others, failing);
@@ -176,13 +159,13 @@ fn fails_alone(set: &mut Set, failing: usize) {
 }
 
 /// Starts the stopped replica again without its limit.
-fn repair(set: &mut Set, place: usize) {
+fn repair(set: &mut Hosts, place: usize) {
     let settings = set.hosts[place].settings().clone();
-    set.hosts[place] = Host::start(&rsl(), settings).unwrap();
-    set.hosts[place].wait_ready(LONG).unwrap();
+    set.hosts[place] = Host::start(&ours(), settings).unwrap();
+    set.hosts[place].wait_ready(READY_TIMEOUT).unwrap();
 }
 
-fn three_dirs(dir: &Path) -> [std::path::PathBuf; 3] {
+fn three_dirs(dir: &Path) -> [PathBuf; 3] {
     [0, 1, 2].map(|place| {
         let own = dir.join(place.to_string());
         std::fs::create_dir(&own).unwrap();
@@ -195,8 +178,8 @@ fn three_dirs(dir: &Path) -> [std::path::PathBuf; 3] {
 fn a_primary_that_cannot_write_its_log_stops_and_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = three_dirs(dir.path());
-    let (limited, plain) = (rsl_with_file_limit(1024), rsl());
-    let mut set = Set::start(dir.path(), [&limited, &plain, &plain], [&dirs[0], &dirs[1], &dirs[2]]);
+    let (limited, plain) = (rsl_with_file_limit(1024), ours());
+    let mut set = Hosts::start(dir.path(), [&limited, &plain, &plain], &dirs);
     set.make_primary(0);
     fails_alone(&mut set, 0);
     repair(&mut set, 0);
@@ -208,8 +191,8 @@ fn a_primary_that_cannot_write_its_log_stops_and_is_replaced() {
 fn a_secondary_that_cannot_write_its_log_stops_alone() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = three_dirs(dir.path());
-    let (limited, plain) = (rsl_with_file_limit(1024), rsl());
-    let mut set = Set::start(dir.path(), [&limited, &plain, &plain], [&dirs[0], &dirs[1], &dirs[2]]);
+    let (limited, plain) = (rsl_with_file_limit(1024), ours());
+    let mut set = Hosts::start(dir.path(), [&limited, &plain, &plain], &dirs);
     set.make_primary(1);
     fails_alone(&mut set, 0);
     repair(&mut set, 0);
@@ -243,8 +226,8 @@ fn a_primary_on_a_full_disk_stops_and_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = three_dirs(dir.path());
     let disk = SmallDisk::mount(&dirs[0]);
-    let plain = rsl();
-    let mut set = Set::start(dir.path(), [&plain, &plain, &plain], [&dirs[0], &dirs[1], &dirs[2]]);
+    let plain = ours();
+    let mut set = Hosts::start(dir.path(), [&plain, &plain, &plain], &dirs);
     set.make_primary(0);
     fails_alone(&mut set, 0);
     let larger = dir.path().join("larger");
@@ -257,7 +240,7 @@ fn a_primary_on_a_full_disk_stops_and_is_replaced() {
     }
     let settings = HostSettings { dir: larger, ..set.hosts[0].settings().clone() };
     set.hosts[0] = Host::start(&plain, settings).unwrap();
-    set.hosts[0].wait_ready(LONG).unwrap();
+    set.hosts[0].wait_ready(READY_TIMEOUT).unwrap();
     set.assert_nothing_lost();
     drop(set);
     drop(disk);

@@ -1,103 +1,58 @@
 //! Process tests of what operators do by mistake: restores beside living members, old directories, deleted files [V7-45] [V7-46]
 //! [HARD-399].
 
+mod fixture;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use migration::host::ports::{PortLease, lease};
-use migration::host::{Cluster, HostSettings, Member, Template};
+use migration::host::ports::lease;
+use migration::host::{Cluster, HostSettings, Member};
 use rsl_core::format::{PROGRESS_FILE, Progress};
 use rsl_core::storage::{OsDisk, read_lineage, read_record};
 use rsl_core::types::SetId;
 use serde_json::Value;
-use tempfile::TempDir;
-use test_support::until_ok;
 
-const RSL: &str = env!("CARGO_BIN_EXE_rsl");
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::fixture::{Plan, READY_TIMEOUT, RSL, Set, is_stable, legacy, ours};
 
-struct Three {
-    cluster: Cluster,
-    members: Vec<Member>,
-    _leases: Vec<PortLease>,
-    base: TempDir,
-}
-
-impl Three {
-    /// Starts the first `running` of three founders.
-    fn found(running: usize, extra: &[&str]) -> Three {
-        let base = tempfile::tempdir().unwrap();
-        let (mut all, leases) = HostSettings::three_on_loopback(base.path(), 6, extra).unwrap();
-        let (members, template) = (all[0].members.clone(), Template::rsl_replica(Path::new(RSL)));
-        let later = all.split_off(running);
-        let mut cluster = Cluster::start(&template, all, PATIENCE).unwrap();
-        later.into_iter().for_each(|settings| cluster.add(&template, settings));
-        Three { cluster, members, _leases: leases, base }
-    }
-
-    fn serving() -> Three {
-        let mut set = Three::found(3, &["--wait-for-all-founders", "--admin"]);
-        set.replicate();
+impl Set {
+    fn serving() -> Set {
+        let mut set = Plan::new(3, &["--wait-for-all-founders", "--admin"]).start(&ours());
+        set.replicate_five();
         set.until_all_have(5);
         set
     }
 
-    fn directory(&self, place: usize) -> PathBuf {
-        self.cluster.host(place).settings().dir.clone()
-    }
-
-    /// Also supervises the processes.
-    #[track_caller]
-    fn until(&mut self, what: &str, holds: impl Fn(&mut Cluster) -> bool) {
-        until_ok(|| {
-            if holds(&mut self.cluster) {
-                return Ok(());
-            }
-            self.cluster.watch().unwrap();
-            Err(what)
-        });
-    }
-
-    /// Replicates five requests.
-    fn replicate(&mut self) {
-        let primary = self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
-        let answer = self.cluster.control(primary).unwrap().ask("replicate-random 5 16 1 10000", PATIENCE);
-        assert_eq!(answer.unwrap()["executed"], 5);
+    fn replicate_five(&mut self) {
+        self.replicate("replicate-random 5 16 1 10000", 5);
     }
 
     /// Waits until all three take part, with the same state of so many requests.
     fn until_all_have(&mut self, count: u64) {
-        self.until("all have the same", |cluster| {
-            let all: Vec<Value> = (0..3).filter_map(|place| cluster.status(place).ok()).collect();
+        self.until("all have the same", |set| {
+            let all: Vec<Value> = (0..3).filter_map(|place| set.cluster.status(place).ok()).collect();
             let is_well = |status: &&Value| {
-                status["state"].as_str().unwrap().starts_with("Stable")
-                    && status["count"] == count
-                    && status["hash"] == all[0]["hash"]
+                is_stable(status) && status["count"] == count && status["hash"] == all[0]["hash"]
             };
             all.iter().filter(is_well).count() == 3
         });
     }
 
-    fn until_said(&mut self, place: usize, text: &str) {
-        let output = self.cluster.host(place).settings().output();
-        self.until(text, |_| fs::read_to_string(&output).unwrap().contains(text));
-    }
-
     fn secondary(&mut self) -> usize {
-        (self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap() + 1) % 3
+        (self.wait_for_primary() + 1) % 3
     }
 
     fn back_up(&self, name: &str) -> PathBuf {
-        let (file, address) = (self.base.path().join(name), self.members[0].learn_address().to_string());
+        let (file, address) = (self.path(name), self.members[0].learn_address().to_string());
         succeeds(Command::new(RSL).args(["backup", &address]).arg(&file));
         file
     }
 
     /// Makes the directory of one member, as on a machine of its own.
     fn restore(&self, backup: &Path, place: usize, more: &[&str]) -> (PathBuf, SetId) {
-        let (into, id) = (tempfile::tempdir_in(self.base.path()).unwrap().keep(), &self.members[place].id);
+        let (into, id) = (tempfile::tempdir_in(&self.base).unwrap().keep(), &self.members[place].id);
         let list = Member::list(&self.members);
         succeeds(
             Command::new(RSL)
@@ -111,10 +66,10 @@ impl Three {
     /// Stops a member, moves its directory aside, and starts it on another one or on none.
     fn replace(&mut self, place: usize, with: Option<&Path>) -> PathBuf {
         self.cluster.kill(place);
-        let aside = tempfile::tempdir_in(self.base.path()).unwrap().keep().join("aside");
-        fs::rename(self.directory(place), &aside).unwrap();
-        with.into_iter().for_each(|other| fs::rename(other, self.directory(place)).unwrap());
-        self.cluster.restart(place, PATIENCE).unwrap();
+        let aside = tempfile::tempdir_in(&self.base).unwrap().keep().join("aside");
+        fs::rename(self.dir(place), &aside).unwrap();
+        with.into_iter().for_each(|other| fs::rename(other, self.dir(place)).unwrap());
+        self.restart(place);
         aside
     }
 }
@@ -126,42 +81,41 @@ fn succeeds(command: &mut Command) {
 
 #[test]
 fn founders_wait_for_all_of_them() {
-    let mut set = Three::found(2, &["--wait-for-all-founders"]);
-    set.until_said(0, "it waits for the other founders of its set: 103");
+    let mut set = Plan::new(3, &["--wait-for-all-founders"]).start_first(2, &ours());
+    set.until_said(0, &["it waits for the other founders of its set: 103"]);
     assert_eq!(set.cluster.primary(), None);
-    set.cluster.restart(2, PATIENCE).unwrap();
-    set.replicate();
+    set.restart(2);
+    set.replicate_five();
 }
 
 /// The first restored member stays out, and keeps the backup. When all are restored, the set has the state of the backup.
 #[test]
 fn a_restore_machine_by_machine_is_not_undone() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     let backup = set.back_up("backup");
-    set.replicate();
+    set.replicate_five();
     set.until_all_have(10);
     for place in 0..3 {
         let (directory, _) = set.restore(&backup, place, &[]);
         set.replace(place, Some(&directory));
         if place == 0 {
-            set.until_said(0, "this replica takes no part");
+            set.until_said(0, &["this replica takes no part"]);
             assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
         }
     }
     set.until_all_have(5);
-    set.replicate();
+    set.replicate_five();
     set.until_all_have(10);
 }
 
 #[test]
 fn the_identity_of_a_restored_set_follows_from_backup_and_token() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     let earlier = set.back_up("earlier");
-    set.replicate();
+    set.replicate_five();
     let later = set.back_up("later");
     let identity = |backup, place, more| set.restore(backup, place, more).1;
-    let (own, first) =
-        (read_lineage(&OsDisk, &set.directory(0)).unwrap().unwrap().set, identity(&earlier, 0, &[]));
+    let (own, first) = (read_lineage(&OsDisk, &set.dir(0)).unwrap().unwrap().set, identity(&earlier, 0, &[]));
     assert_eq!(identity(&earlier, 1, &[]), first);
     let again = identity(&earlier, 0, &["--token", "again"]);
     assert_eq!(identity(&earlier, 2, &["--token", "again"]), again);
@@ -173,78 +127,78 @@ fn the_identity_of_a_restored_set_follows_from_backup_and_token() {
 /// The volume of a member is mounted late. The member has voted from an empty directory by then.
 #[test]
 fn an_old_directory_learns_before_it_votes() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     let place = set.secondary();
     let volume = set.replace(place, None);
-    set.replicate();
+    set.replicate_five();
     set.until_all_have(10);
-    let others = [1, 2].map(|step| set.directory((place + step) % 3));
+    let others = [1, 2].map(|step| set.dir((place + step) % 3));
     let remembers = |directory: &PathBuf| {
         read_record(&OsDisk, directory).unwrap().unwrap().members.iter().any(|known| known.generation > 0)
     };
     set.until("the others know of the new directory", |_| others.iter().all(remembers));
     set.replace(place, Some(&volume));
-    set.until_said(place, "this directory is an old one");
+    set.until_said(place, &["this directory is an old one"]);
     set.until_all_have(10);
 }
 
 /// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
 #[test]
 fn deleted_files_are_replaced() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     let place = set.secondary();
-    fs::remove_file(set.directory(place).join("0.log")).unwrap();
-    set.until_said(place, "0.log were deleted or cut while it runs");
-    set.replicate();
-    set.until_said(place, "a new checkpoint has replaced the deleted files");
+    fs::remove_file(set.dir(place).join("0.log")).unwrap();
+    set.until_said(place, &["0.log were deleted or cut while it runs"]);
+    set.replicate_five();
+    set.until_said(place, &["a new checkpoint has replaced the deleted files"]);
     set.until_all_have(10);
-    (0..3).for_each(|place| set.cluster.kill(place));
-    [place, (place + 1) % 3].into_iter().for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
-    set.replicate();
-    set.until("it has all", |cluster| cluster.status(place).is_ok_and(|status| status["count"] == 15));
+    set.kill_all();
+    [place, (place + 1) % 3].into_iter().for_each(|place| set.restart(place));
+    set.replicate_five();
+    set.until("it has all", |set| set.cluster.status(place).is_ok_and(|status| status["count"] == 15));
 }
 
 /// What the members acknowledge after the rename is in the directories that they have started on [HARD-399].
 #[test]
 fn renamed_directories_keep_everything() {
-    let mut set = Three::serving();
-    let moved = |set: &Three, place| set.directory(place).with_extension("moved");
-    (0..3).for_each(|place| fs::rename(set.directory(place), moved(&set, place)).unwrap());
-    (0..3).for_each(|place| set.until_said(place, "was renamed or unmounted"));
-    set.replicate();
+    let mut set = Set::serving();
+    let moved = |set: &Set, place| set.dir(place).with_extension("moved");
+    (0..3).for_each(|place| fs::rename(set.dir(place), moved(&set, place)).unwrap());
+    (0..3).for_each(|place| set.until_said(place, &["was renamed or unmounted"]));
+    set.replicate_five();
     set.until_all_have(10);
     for place in 0..3 {
         set.cluster.kill(place);
-        assert!(!set.directory(place).exists());
-        fs::rename(moved(&set, place), set.directory(place)).unwrap();
+        assert!(!set.dir(place).exists());
+        fs::rename(moved(&set, place), set.dir(place)).unwrap();
     }
-    (0..3).for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
-    set.replicate();
+    set.restart_all();
+    set.replicate_five();
     set.until_all_have(15);
 }
 
 /// The member stays out until it is restarted, and then returns like a wiped one [HARD-399].
 #[test]
 fn a_deleted_directory_is_not_created_again() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     let place = set.secondary();
-    let deleted = set.directory(place).with_extension("deleted");
-    fs::rename(set.directory(place), &deleted).unwrap();
+    let deleted = set.dir(place).with_extension("deleted");
+    fs::rename(set.dir(place), &deleted).unwrap();
     fs::remove_dir_all(deleted).unwrap();
-    set.until_said(place, "its directory was deleted while it runs");
-    set.replicate();
-    assert!(!set.directory(place).exists());
+    set.until_said(place, &["its directory was deleted while it runs"]);
+    set.replicate_five();
+    assert!(!set.dir(place).exists());
     set.cluster.kill(place);
-    set.cluster.restart(place, PATIENCE).unwrap();
+    set.restart(place);
     set.until_all_have(10);
 }
 
 /// Only our small files are left on the machine, and they do not keep it from founding another set [V7-55].
 #[test]
 fn a_cleaned_machine_serves_under_another_id() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     set.cluster.kill(0);
-    for file in fs::read_dir(set.directory(0)).unwrap().map(|entry| entry.unwrap().path()) {
+    for file in fs::read_dir(set.dir(0)).unwrap().map(|entry| entry.unwrap().path()) {
         if file.extension().is_some_and(|end| end == "log" || end == "codex") {
             fs::remove_file(file).unwrap();
         }
@@ -253,18 +207,18 @@ fn a_cleaned_machine_serves_under_another_id() {
     let member = Member::on_loopback("201", port[0].first());
     let old = set.cluster.host(0).settings().clone();
     let settings = HostSettings { members: vec![member.clone()], member, ..old };
-    set.cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), vec![settings], PATIENCE).unwrap();
-    set.replicate();
+    set.cluster = Cluster::start(&ours(), vec![settings], READY_TIMEOUT).unwrap();
+    set.replicate_five();
     assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
 }
 
 /// The script has also put in a checkpoint of another member. The run before was too short for `progress.dat` [V7-55].
 #[test]
 fn a_cleaned_machine_may_be_seeded() {
-    let mut set = Three::serving();
+    let mut set = Set::serving();
     set.back_up("backup");
-    (0..3).for_each(|place| set.cluster.kill(place));
-    let files = |place: usize| fs::read_dir(set.directory(place)).unwrap().map(|entry| entry.unwrap().path());
+    set.kill_all();
+    let files = |place: usize| fs::read_dir(set.dir(place)).unwrap().map(|entry| entry.unwrap().path());
     let has_end = |file: &Path, end: &str| file.extension().is_some_and(|own| own == end);
     let is_own = |file: &PathBuf| has_end(file, "codex") && !file.with_extension("copied").exists();
     let (saver, seed) = (0..3).find_map(|place| Some((place, files(place).find(is_own)?))).unwrap();
@@ -272,23 +226,23 @@ fn a_cleaned_machine_may_be_seeded() {
     for file in files(place).filter(|file| file.is_file() && !file.ends_with("identity.dat")) {
         fs::remove_file(file).unwrap();
     }
-    fs::copy(&seed, set.directory(place).join(name)).unwrap();
-    set.cluster.restart(place, PATIENCE).unwrap();
-    assert!(read_record(&OsDisk, &set.directory(place)).unwrap().unwrap().past.is_cleaned);
+    fs::copy(&seed, set.dir(place).join(name)).unwrap();
+    set.restart(place);
+    assert!(read_record(&OsDisk, &set.dir(place)).unwrap().unwrap().past.is_cleaned);
 }
 
 /// A member is seeded with a copy of a peer's directory, as legacy operators do.
 #[test]
 fn a_copy_of_a_peers_directory_learns_and_then_votes() {
-    let mut set = Three::serving();
-    let (place, copy) = (set.secondary(), set.base.path().join("copy"));
+    let mut set = Set::serving();
+    let (place, copy) = (set.secondary(), set.path("copy"));
     let peer = (place + 1) % 3;
     set.cluster.kill(peer);
-    succeeds(Command::new("cp").arg("-r").args([&set.directory(peer), &copy]));
+    succeeds(Command::new("cp").arg("-r").args([&set.dir(peer), &copy]));
     set.replace(place, Some(&copy));
-    set.until_said(place, &format!("this directory comes from member {}", set.members[peer].id));
-    set.until_said(place, "this replica does not vote");
-    set.cluster.restart(peer, PATIENCE).unwrap();
+    set.until_said(place, &[&format!("this directory comes from member {}", set.members[peer].id)]);
+    set.until_said(place, &["this replica does not vote"]);
+    set.restart(peer);
     set.until_all_have(5);
 }
 
@@ -300,23 +254,23 @@ fn check_upgrade(directory: &Path) -> Value {
 /// The verdict is that of the start: a log that has been cut is a danger, unless the old program has had the directory since [V7-48].
 #[test]
 fn check_upgrade_knows_who_has_had_the_directory() {
-    let mut set = Three::serving();
-    let directory = set.directory(0);
+    let mut set = Set::serving();
+    let directory = set.dir(0);
     assert_eq!(check_upgrade(&directory)["inUse"], true);
     let noted = || Progress::decode(&fs::read(directory.join(PROGRESS_FILE)).unwrap().into());
     while noted().is_none_or(|progress| progress.chosen.0 < 3) {
-        set.replicate();
+        set.replicate_five();
     }
-    (0..3).for_each(|place| set.cluster.kill(place));
+    set.kill_all();
     fs::File::options().write(true).open(directory.join("0.log")).unwrap().set_len(1024).unwrap();
     let found = check_upgrade(&directory);
     assert_eq!([&found["ok"], &found["wayBack"], &found["inUse"]], [false; 3], "{found}");
 
-    set.cluster.set_template(0, &Template::rsl_legacy_model(Path::new(RSL)));
+    set.cluster.set_template(0, &legacy());
     // The evidence is the time between two writes, so there is no condition to wait for.
     std::thread::sleep(Duration::from_secs(1));
-    (0..2).for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
-    set.replicate();
+    (0..2).for_each(|place| set.restart(place));
+    set.replicate_five();
     set.cluster.kill(0);
     let found = check_upgrade(&directory);
     assert!(

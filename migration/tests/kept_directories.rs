@@ -1,20 +1,19 @@
 //! Every later version must fully open the directories in `directories/`, which earlier versions of
 //! this library wrote.
 
+mod fixture;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use migration::host::ports::{PortLease, lease};
-use migration::host::{Cluster, HostSettings, Member, Template};
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
 use rsl_core::storage::{OsDisk, Takeover, read_record};
 use serde_json::Value;
 use test_support::until_ok;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::fixture::{Plan, RSL, Set, ours};
 
 /// The set and directory ids in `settled/identity.dat`.
 const SET: &str = "270358b7c52e880b69be0aa7165bfb90";
@@ -45,31 +44,10 @@ fn inspected(dir: &Path) -> Value {
 }
 
 /// Starts the first of `ids` on a directory. Nothing listens on the other members' ports.
-fn start(dir: PathBuf, log_dir: &Path, ids: &[&str]) -> (Cluster, Vec<PortLease>) {
-    let leases = lease(ids.len() + 1).unwrap();
-    let members: Vec<Member> =
-        ids.iter().zip(&leases).map(|(id, lease)| Member::on_loopback(*id, lease.first())).collect();
-    let settings = HostSettings {
-        member: members[0].clone(),
-        dir,
-        version: 6,
-        members,
-        control_port: leases[ids.len()].first(),
-        log_dir: log_dir.to_owned(),
-        extra: Vec::new(),
-    };
-    let template = Template::rsl_replica(Path::new(env!("CARGO_BIN_EXE_rsl")));
-    (Cluster::start(&template, vec![settings], PATIENCE).unwrap(), leases)
-}
-
-fn status_when(cluster: &mut Cluster, done: impl Fn(&Value) -> bool) -> Value {
-    until_ok(|| {
-        let status = cluster.status(0).unwrap();
-        if done(&status) {
-            return Ok(status);
-        }
-        Err(status)
-    })
+fn start(dir: PathBuf, log_dir: &Path, ids: &[&str]) -> Set {
+    let mut plan = Plan::with_ids(log_dir, ids, &[]);
+    plan.hosts[0].dir = dir;
+    plan.start_first(1, &ours())
 }
 
 /// The sole member of a set restarts with its state, its identity and its set's identity, and
@@ -83,13 +61,13 @@ fn a_directory_with_an_identity_opens() {
     assert_eq!((&identity["state"], &identity["memberId"]), (&"settled".into(), &"101".into()));
     assert_eq!(identity["set"], SET);
     assert_eq!(identity["directory"], DIRECTORY);
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    let status = status_when(&mut cluster, |status| status["count"] == 7);
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(set.wait_for_primary(), 0);
+    let status = set.status_when(0, |status| status["count"] == 7);
     assert_eq!(status["hash"], HASH);
-    let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
+    let answer = set.ask(0, "replicate 61");
     assert_eq!(answer["executed"], 1, "{answer}");
-    assert!(cluster.stop(0, PATIENCE));
+    set.stop(0);
     let after = inspected(&dir);
     for field in ["state", "set", "settledAt", "directory", "memberId"] {
         assert_eq!(after["identity"][field], identity[field], "{field}");
@@ -102,14 +80,14 @@ fn a_directory_with_an_identity_opens() {
 fn a_directory_with_a_progress_file_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("progress", base.path());
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
-    cluster.kill(0);
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(set.wait_for_primary(), 0);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    set.cluster.kill(0);
     fs::remove_dir_all(&dir).unwrap();
     let dir = copy("progress", base.path());
     fs::File::options().write(true).open(dir.join("0.log")).unwrap().set_len(5 * 512).unwrap();
-    cluster.restart(0, PATIENCE).unwrap();
+    set.restart(0);
     assert!(dir.join("promise.dat").exists(), "the start marks the directory");
 }
 
@@ -120,13 +98,13 @@ fn a_directory_with_several_votes_in_flight_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("pipelining", base.path());
     inspected(&dir);
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    let status = status_when(&mut cluster, |status| status["count"] == 7);
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(set.wait_for_primary(), 0);
+    let status = set.status_when(0, |status| status["count"] == 7);
     assert_eq!(status["hash"], "b325be44c8748cde");
-    let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
+    let answer = set.ask(0, "replicate 61");
     assert_eq!(answer["executed"], 1, "{answer}");
-    assert!(cluster.stop(0, PATIENCE));
+    set.stop(0);
     let after = inspected(&dir);
     let files = after["files"].as_object().expect("files by name");
     let messages = files.values().rev().find_map(|file| file["messages"].as_array()).expect("a log");
@@ -141,8 +119,8 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("copied", base.path());
     inspected(&dir);
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101", "102", "103"]);
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 8)["hash"], "18af93f9d93fadda");
+    let mut set = start(dir.clone(), base.path(), &["101", "102", "103"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 8)["hash"], "18af93f9d93fadda");
     assert!(dir.join("11.copied").exists());
 }
 
@@ -157,8 +135,8 @@ fn a_directory_with_generations_opens() {
     let record = read_record(&OsDisk, &dir).unwrap().unwrap();
     assert!(record.generation > 0 && record.forks.len() == 1 && record.members.len() == 1, "{record:?}");
     assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["201"]);
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "ddc524f1cdff4951");
+    let mut set = start(dir.clone(), base.path(), &["201"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "ddc524f1cdff4951");
     assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
 }
 
@@ -170,8 +148,8 @@ fn a_directory_with_a_past_opens() {
     inspected(&dir);
     let past = read_record(&OsDisk, &dir).unwrap().unwrap().past;
     assert!(past.voted_in == 1 && past.list.len() == 1 && past.history.len() > 2, "{past:?}");
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "c49e12d527c44d9c");
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "c49e12d527c44d9c");
     assert!(read_record(&OsDisk, &dir).unwrap().unwrap().past.history.starts_with(&past.history[..3]));
 }
 
@@ -184,8 +162,8 @@ fn a_directory_with_its_highest_ballot_opens() {
     let ballot = || read_record(&OsDisk, &dir).unwrap().unwrap().past.highest_ballot.unwrap();
     let before = ballot();
     assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
     until_ok(|| if ballot() > before { Ok(()) } else { Err("the ballot of its election is not noted") });
 }
 
@@ -200,16 +178,16 @@ fn a_directory_with_a_non_voting_member_opens() {
         let found = inspected(&dir);
         let other = &found["restart"]["configuration"]["memberSet"]["members"][1];
         assert_eq!((&other["ip"], &other["host"]), (&"0.0.0.0".into(), &"::1#non-voting".into()));
-        let check = Command::new(env!("CARGO_BIN_EXE_rsl")).arg("check-upgrade").arg(&dir).output().unwrap();
+        let check = Command::new(RSL).arg("check-upgrade").arg(&dir).output().unwrap();
         assert!(String::from_utf8(check.stdout).unwrap().contains("the set has non-voting members"));
         let guard = dir.join("journal.log");
         // It listens on IPv4 only, so it never calls the other member.
-        let (mut cluster, _ports) = start(dir, base.path(), &["101"]);
-        assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-        let status = status_when(&mut cluster, |status| status["count"] == 7);
+        let mut set = start(dir, base.path(), &["101"]);
+        assert_eq!(set.wait_for_primary(), 0);
+        let status = set.status_when(0, |status| status["count"] == 7);
         assert_eq!((&status["hash"], &status["configNumber"]), (&"b325be44c8748cde".into(), &2.into()));
         assert!(guard.exists(), "a legacy program would count that member");
-        let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
+        let answer = set.ask(0, "replicate 61");
         assert_eq!(answer["executed"], 1, "{answer}");
     }
 }
@@ -220,11 +198,11 @@ fn a_directory_with_wanted_members_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("wish", base.path());
     inspected(&dir);
-    let (mut cluster, ports) = start(dir, base.path(), &["101"]);
-    assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "6e2a22b0c7c7e6e8");
-    let member = format!("127.0.0.1:{}", ports[0].first());
-    let listed = Command::new(env!("CARGO_BIN_EXE_rsl")).args(["member", "list", "--json", &member]).output();
+    let mut set = start(dir, base.path(), &["101"]);
+    assert_eq!(set.wait_for_primary(), 0);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "6e2a22b0c7c7e6e8");
+    let member = set.members[0].address.to_string();
+    let listed = Command::new(RSL).args(["member", "list", "--json", &member]).output();
     let listed: Value = serde_json::from_slice(&listed.unwrap().stdout).unwrap();
     let votes = |list: &str| listed[list][1]["voting"].as_bool();
     assert_eq!((votes("members"), votes("wanted")), (Some(false), Some(true)), "{listed}");
@@ -236,10 +214,10 @@ fn a_directory_with_wanted_members_opens() {
 fn a_directory_with_a_journal_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("journal", base.path());
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    let status = status_when(&mut cluster, |status| status["count"] == 7);
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    let status = set.status_when(0, |status| status["count"] == 7);
     assert_eq!(status["hash"], "b325be44c8748cde");
-    assert!(cluster.stop(0, PATIENCE));
+    set.stop(0);
     inspected(&dir);
     assert!(!dir.join("journal.dat").exists());
 }
@@ -255,8 +233,8 @@ fn journal_with_notes(base: &Path) -> PathBuf {
 #[test]
 fn a_directory_whose_journal_has_notes_opens() {
     let base = tempfile::tempdir().unwrap();
-    let (mut cluster, _ports) = start(journal_with_notes(base.path()), base.path(), &["101"]);
-    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    let mut set = start(journal_with_notes(base.path()), base.path(), &["101"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
 }
 
 /// No tool treats the logs as the whole history while the journal has more records or is missing.
@@ -269,8 +247,7 @@ fn tools_do_not_overlook_a_journal() {
             fs::remove_file(dir.join("shared/1.journal")).unwrap();
         }
         let rsl = |words: &str| {
-            let output =
-                Command::new(env!("CARGO_BIN_EXE_rsl")).args(words.split(' ')).arg(&dir).output().unwrap();
+            let output = Command::new(RSL).args(words.split(' ')).arg(&dir).output().unwrap();
             (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
         };
         for tool in ["verify", "check-upgrade", "recover", "convert --truncate"] {
@@ -295,10 +272,10 @@ fn a_directory_of_a_returning_member_still_waits() {
         (&true.into(), &"proposed".into())
     );
     let mark = fs::read(dir.join("promise.dat")).unwrap();
-    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["102", "101", "103"]);
-    let status = status_when(&mut cluster, |status| status["state"] == "Initializing");
+    let mut set = start(dir.clone(), base.path(), &["102", "101", "103"]);
+    let status = set.status_when(0, |status| status["state"] == "Initializing");
     assert_eq!(status["count"], 4, "it has what it had learned: {status}");
-    assert!(cluster.stop(0, PATIENCE));
+    set.stop(0);
     assert_eq!(inspected(&dir)["restart"]["returning"], true);
     assert_eq!(fs::read(dir.join("promise.dat")).unwrap(), mark);
 }

@@ -1,51 +1,33 @@
 //! Two of three members are permanently lost, and `rsl recover` builds a new set from the third.
 
+mod fixture;
+
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
 
+use migration::host::Member;
 use migration::host::ports::lease;
-use migration::host::{Cluster, HostSettings, Member, Template};
 use migration::inspect::dir::WorkingDir;
 use migration::inspect::restart::{Members, plan_start};
 use rsl_core::format::Promise;
 use rsl_core::types::{Ballot, Decree, Position};
-use serde_json::Value;
-use test_support::{until, until_ok};
+use test_support::until;
 
-const RSL: &str = env!("CARGO_BIN_EXE_rsl");
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::fixture::{Plan, RSL, Set, State, ours, state};
 
 /// Starts one member for each control port.
-fn start(base: &Path, members: &[Member], controls: &[u16], options: &[&str]) -> Cluster {
-    let all = members.iter().zip(controls).map(|(member, control)| HostSettings {
-        member: member.clone(),
-        dir: base.join(&member.id),
-        version: 6,
-        members: members.to_vec(),
-        control_port: *control,
-        log_dir: base.to_owned(),
-        extra: options.iter().map(|option| (*option).to_owned()).collect(),
-    });
+fn start(base: &Path, members: &[Member], controls: &[u16], options: &[&str]) -> Set {
     std::fs::create_dir_all(base).unwrap();
-    Cluster::start(&Template::rsl_replica(Path::new(RSL)), all.collect(), PATIENCE).unwrap()
+    Plan::on_ports(base, members, controls, options).start(&ours())
 }
 
-fn replicate(cluster: &mut Cluster) {
-    let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
-    let answer = cluster.control(primary).unwrap().ask("replicate-random 40 100 5", PATIENCE).unwrap();
-    assert_eq!(answer["executed"], 40);
+fn replicate(set: &mut Set) {
+    set.replicate("replicate-random 40 100 5", 40);
 }
 
 /// Waits until a replica has executed `count` requests, and returns its count and hash.
-fn state(cluster: &mut Cluster, place: usize, count: u64) -> (Value, Value) {
-    until_ok(|| {
-        let status = cluster.status(place).unwrap();
-        if status["count"].as_u64() >= Some(count) {
-            return Ok((status["count"].clone(), status["hash"].clone()));
-        }
-        Err(status)
-    })
+fn state_after(set: &mut Set, place: usize, count: u64) -> State {
+    state(&set.status_when(place, |status| status["count"].as_u64() >= Some(count)))
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -71,16 +53,16 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     let old = [member(101, 0), member(102, 1), member(103, 2)];
     let controls: Vec<u16> = leases[6..].iter().map(|lease| lease.first()).collect();
     let old_base = base.path().join("old");
-    let mut cluster = start(&old_base, &old, &controls[..3], &[]);
-    replicate(&mut cluster);
-    state(&mut cluster, 2, 40);
-    cluster.kill(2);
+    let mut set = start(&old_base, &old, &controls[..3], &[]);
+    replicate(&mut set);
+    state_after(&mut set, 2, 40);
+    set.cluster.kill(2);
     let earlier = base.path().join("earlier");
     copy(&old_base.join("103"), &earlier);
-    cluster.restart(2, PATIENCE).unwrap();
-    replicate(&mut cluster);
-    let wanted = state(&mut cluster, 2, 80);
-    (0..3).for_each(|place| cluster.kill(place));
+    set.restart(2);
+    replicate(&mut set);
+    let wanted = state_after(&mut set, 2, 80);
+    set.kill_all();
     // The survivor was relearning votes that it had lost, and no remaining member has them.
     let missing = Position::new(Decree(1 << 20), Ballot::new(9, "101".parse().unwrap()));
     let promise = Promise { promised: missing.ballot, relearn: Some(missing) };
@@ -112,12 +94,12 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     let (again, _) = recover(&words);
     assert_eq!(again.status.code(), Some(2), "what is there is not written over");
 
-    let mut cluster = start(&into, &new, &controls[3..], &[]);
+    let mut set = start(&into, &new, &controls[3..], &[]);
     for place in 0..3 {
-        assert_eq!(state(&mut cluster, place, 80), wanted);
+        assert_eq!(state_after(&mut set, place, 80), wanted);
     }
-    replicate(&mut cluster);
-    let after: Vec<_> = (0..3).map(|place| state(&mut cluster, place, 120)).collect();
+    replicate(&mut set);
+    let after: Vec<_> = (0..3).map(|place| state_after(&mut set, place, 120)).collect();
     assert!(after.iter().all(|state| *state == after[0]), "{after:?}");
 }
 
@@ -131,7 +113,7 @@ fn a_majority_of_the_new_set_serves_after_a_change_with_several_votes_in_flight(
     let (old, new) =
         ([member(101, 0), member(102, 1), member(103, 2)], [member(201, 3), member(202, 4), member(203, 5)]);
     let controls: Vec<u16> = leases[6..].iter().map(|lease| lease.first()).collect();
-    let mut cluster = start(&base.path().join("old"), &old, &controls, &["--pipelining"]);
+    let mut set = start(&base.path().join("old"), &old, &controls, &["--pipelining"]);
     let left = base.path().join("old/103");
     let mut count = 0;
     for number in [1, 2] {
@@ -140,16 +122,16 @@ fn a_majority_of_the_new_set_serves_after_a_change_with_several_votes_in_flight(
             start.is_ok_and(|start| start.accepted.is_linked() && start.voting_configuration.number == number)
         };
         until(is_linked);
-        replicate(&mut cluster);
+        replicate(&mut set);
         count += 40;
         if number == 1 {
             let (primary, command) =
-                (cluster.primary().unwrap(), format!("changeconfig {} 01", Member::list(&old)));
-            cluster.control(primary).unwrap().ask(&command, PATIENCE).unwrap();
+                (set.cluster.primary().unwrap(), format!("changeconfig {} 01", Member::list(&old)));
+            set.ask(primary, &command);
         }
     }
-    let wanted = state(&mut cluster, 2, count);
-    (0..3).for_each(|place| cluster.kill(place));
+    let wanted = state_after(&mut set, 2, count);
+    set.kill_all();
 
     let (recovered, converted) = (base.path().join("recovered"), base.path().join("converted"));
     let list = Member::list(&new);
@@ -161,9 +143,9 @@ fn a_majority_of_the_new_set_serves_after_a_change_with_several_votes_in_flight(
     std::fs::create_dir(&converted).unwrap();
     new.iter().for_each(|member| copy(&left, &converted.join(&member.id)));
     for made in [recovered, converted] {
-        let mut cluster = start(&made, &new, &controls[..2], &[]);
-        assert_eq!(state(&mut cluster, 0, count), wanted);
-        replicate(&mut cluster);
-        (0..2).for_each(|place| cluster.kill(place));
+        let mut set = start(&made, &new, &controls[..2], &[]);
+        assert_eq!(state_after(&mut set, 0, count), wanted);
+        replicate(&mut set);
+        set.kill_all();
     }
 }

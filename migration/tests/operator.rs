@@ -2,24 +2,24 @@
 
 #![cfg(unix)]
 
+mod fixture;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use migration::host::ports::{self, PortLease};
-use migration::host::{Cluster, Host, HostSettings, Member, Template};
+use migration::host::ports;
+use migration::host::{Host, HostSettings, Member};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::tls::Thumbprint;
 use rsl_core::wire::admin::{Answer, Edit, Request};
 use serde_json::Value;
-use tempfile::TempDir;
 use test_support::until_ok;
 
-const RSL: &str = env!("CARGO_BIN_EXE_rsl");
-const LONG: Duration = Duration::from_secs(60);
+use crate::fixture::{ANSWER_TIMEOUT, Plan, READY_TIMEOUT, RSL, Set, has_line, ours};
+
 const CHECKPOINT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/directories/settled/2.codex");
 
 /// The output of a command, as an error if the command has failed.
@@ -46,25 +46,15 @@ fn mode(path: &Path) -> u32 {
     path.metadata().unwrap().mode() & 0o777
 }
 
-/// Members 101, 102 and so on.
-struct Set {
-    cluster: Cluster,
-    base: TempDir,
-    _leases: Vec<PortLease>,
-}
-
 impl Set {
+    /// Starts members 101, 102 and so on. `extra` gets the base directory and a member's id.
     fn start(count: usize, extra: impl Fn(&Path, &str) -> Vec<String>) -> Set {
-        let base = tempfile::tempdir().unwrap();
-        let (mut all, leases) = HostSettings::three_on_loopback(base.path(), 6, &["--new-service"]).unwrap();
-        all.truncate(count);
-        for settings in &mut all {
-            settings.members.truncate(count);
-            settings.extra.extend(extra(base.path(), &settings.member.id));
+        let mut plan = Plan::new(count, &["--new-service"]);
+        for settings in &mut plan.hosts {
+            settings.extra.extend(extra(&settings.log_dir, &settings.member.id));
             settings.extra.extend(["--trace".to_owned(), format!("{}.trace", text(&settings.dir))]);
         }
-        let cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), all, LONG).unwrap();
-        let mut set = Set { cluster, base, _leases: leases };
+        let mut set = plan.start(&ours());
         set.write();
         set
     }
@@ -75,19 +65,7 @@ impl Set {
 
     /// Has one request acknowledged, and returns the place of the primary.
     fn write(&mut self) -> usize {
-        until_ok(|| {
-            let primary = self.cluster.wait_primary(LONG, || false).unwrap().unwrap();
-            let answer = self.cluster.control(primary).unwrap().ask("replicate 11", LONG).unwrap();
-            if answer["executed"] == 1 { Ok(primary) } else { Err(answer.to_string()) }
-        })
-    }
-
-    fn member(&self, place: usize) -> Member {
-        self.cluster.host(place).settings().member.clone()
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.base.path().join(name)
+        self.replicate_with_retries("replicate 11", 1)
     }
 
     /// Waits for a line with all these parts in the log of any member.
@@ -95,8 +73,7 @@ impl Set {
         until_ok(|| {
             let read = |host: &Host| fs::read_to_string(self.path(&format!("{}.trace", host.id()))).unwrap();
             let all: String = self.cluster.hosts().iter().map(read).collect();
-            let is_found = all.lines().any(|line| parts.iter().all(|part| line.contains(part)));
-            if is_found { Ok(()) } else { Err(format!("no line has {parts:?}")) }
+            if has_line(&all, parts) { Ok(()) } else { Err(format!("no line has {parts:?}")) }
         });
     }
 }
@@ -105,7 +82,7 @@ impl Set {
 fn a_member_is_demoted_and_another_one_moves() {
     let mut set = Set::with(3, &["--admin", "socket"]);
     let primary = set.write();
-    let (demoted, moving) = (set.member(primary), set.member((primary + 1) % 3));
+    let (demoted, moving) = (set.members[primary].clone(), set.members[(primary + 1) % 3].clone());
     let named = format!(" {}@LocalHost:{} ", demoted.id, demoted.address.port());
     let member = |command, what: &str| rsl(&["member", command, &named, what, "--timeout", "1m"]);
     let listed = |id: &str| {
@@ -117,7 +94,7 @@ fn a_member_is_demoted_and_another_one_moves() {
     }
     assert_ne!(set.write(), primary);
     assert_eq!(listed(&demoted.id)["voting"], false);
-    let user = format!("user {} at the local socket", set.base.path().metadata().unwrap().uid());
+    let user = format!("user {} at the local socket", set.base.metadata().unwrap().uid());
     let user = if cfg!(target_os = "linux") { &user } else { "at the local socket" };
     set.logs(&["administration accepted", user, &format!("asks to demote member {:?}", demoted.id)]);
     member("promote", &demoted.id).unwrap();
@@ -129,8 +106,8 @@ fn a_member_is_demoted_and_another_one_moves() {
     let request = Request::Change { edit: Edit::Move(moved.node().unwrap()), force: false };
     let why = until_ok(|| {
         let leader = set.write();
-        let socket = set.path(&set.member(leader).id).join("admin.sock");
-        match admin::ask(Way::Socket(&socket), &request, LONG).unwrap().0 {
+        let socket = set.path(&set.members[leader].id).join("admin.sock");
+        match admin::ask(Way::Socket(&socket), &request, ANSWER_TIMEOUT).unwrap().0 {
             Answer::Failed(why) => Ok(why),
             Answer::NotPrimary => Err("the primary has changed"),
             other => panic!("{other:?}"),
@@ -148,14 +125,14 @@ fn a_member_is_demoted_and_another_one_moves() {
         control_port: leases[1].first(),
         ..settings.clone()
     };
-    let mut twin = Host::start(&Template::rsl_replica(Path::new(RSL)), twin).unwrap();
-    twin.wait_ready(LONG).unwrap();
+    let mut twin = Host::start(&ours(), twin).unwrap();
+    twin.wait_ready(READY_TIMEOUT).unwrap();
     assert_has(&member("move", &moved.to_string()).unwrap_err(), "still runs at its old address");
     twin.kill();
 
     set.cluster.kill(place);
     *set.cluster.settings_mut(place) = settings;
-    set.cluster.restart(place, LONG).unwrap();
+    set.restart(place);
     for _ in 0..2 {
         member("move", &moved.to_string()).unwrap();
     }
@@ -172,7 +149,8 @@ fn a_member_does_not_move_to_its_namesake_in_another_set() {
     let [set, other] = [(); 2].map(|()| Set::with(1, &["--admin", "socket"]));
     // Each set gets its identity a moment after its first election.
     until_ok(|| {
-        let why = rsl(&["member", "move", text(&set.path("101")), &other.member(0).to_string()]).unwrap_err();
+        let why =
+            rsl(&["member", "move", text(&set.path("101")), &other.members[0].to_string()]).unwrap_err();
         if why.contains("belongs to another set") { Ok(()) } else { Err(why) }
     });
 }
@@ -223,7 +201,7 @@ fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
         command.arg("backup").env("RSL_TLS_CERTIFICATES", source(holder));
         command
     };
-    let arguments = [set.member(0).address.to_string(), text(&set.path("backup")).to_owned()];
+    let arguments = [set.members[0].address.to_string(), text(&set.path("backup")).to_owned()];
     let by_subject = |holder| {
         output(
             backup(holder).args(&arguments).env("RSL_TLS_SUBJECTS", "store").args(["--tls-issuers", &issuer]),
@@ -352,7 +330,7 @@ fn a_journal_that_is_turned_off_still_gives_its_records_back() {
     // The power has failed, and only the journal was synced.
     fs::write(set.path("101/0.log"), "").unwrap();
     set.cluster.settings_mut(0).extra = ["--new-service", "--journal", "Off"].map(str::to_owned).into();
-    set.cluster.restart(0, LONG).unwrap();
+    set.restart(0);
     set.write();
     assert_eq!(set.cluster.status(0).unwrap()["count"], 2);
     assert!(!set.path("101/journal.dat").exists());
@@ -362,7 +340,7 @@ fn a_journal_that_is_turned_off_still_gives_its_records_back() {
 fn mistakes_get_a_message_that_names_the_cause() {
     let set = Set::with(1, &["--admin", "tls"]);
     set.logs(&["WARN", "admin is tls, but TLS is off"]);
-    let address = format!("localhost:{}", set.member(0).learn_address().port());
+    let address = format!("localhost:{}", set.members[0].learn_address().port());
     let status = output(Command::new(RSL).env("RSL_TLS_PASWORD", "secret").args([
         "status",
         &address,

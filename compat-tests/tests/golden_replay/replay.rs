@@ -26,7 +26,7 @@ use crate::test_replica::{Query, Said, Start, TestReplica};
 /// The clock at the start: the machine has been up for long [PROTO-117].
 pub(crate) const EPOCH: Instant = Instant(1_000_000_000_000);
 /// Longest time a timer may need to bring a recorded message.
-const PATIENCE: Duration = Duration::from_secs(7);
+const LONGEST_TIMER: Duration = Duration::from_secs(7);
 /// Seconds after which received messages have been looked at, whatever the record shows: a turn of legacy starts every
 /// 10 ms, but may be held up by learning or by the disk.
 const LATENCIES: [f64; 3] = [0.1, 0.02, 0.01];
@@ -459,7 +459,7 @@ impl<C: Consensus> Replay<'_, C> {
                 (Some(Choice::FeedVotes(connection)), ..) => self.feed_votes(connection)?,
                 _ => {
                     waits += 1;
-                    self.test_replica()?.advance(PATIENCE)?;
+                    self.test_replica()?.advance(LONGEST_TIMER)?;
                 }
             }
         }
@@ -558,7 +558,7 @@ impl<C: Consensus> Replay<'_, C> {
                 Some(Choice::FeedVotes(connection)) => self.feed_votes(connection)?,
                 _ => {
                     waits += 1;
-                    self.test_replica()?.advance(PATIENCE)?;
+                    self.test_replica()?.advance(LONGEST_TIMER)?;
                 }
             }
         }
