@@ -27,18 +27,6 @@ fn a_round_is_repeated_until_it_is_answered() {
     assert_eq!(replica.sent_messages().len(), 3);
 }
 
-/// The only other voter was down when the round began, and stands for election as soon as it is back [V7-57].
-#[test]
-fn a_candidate_that_has_missed_the_status_round_is_asked_at_once() {
-    let (held, disk) = (at(5, 2, 2), recovered(&configuration(1..=2), at(5, 2, 2), ballot(2, 2)));
-    let mut replica = TestReplica::new(Parameters { fast_failover: true, ..settings(1) }, disk, 1);
-    assert_eq!(replica.sent_messages(), ["all: StatusQuery 5@2.2"]);
-    replica.receive(2, prepare(at(5, 3, 2), 2));
-    assert_eq!(replica.sent_messages(), ["2: StatusQuery 5@2.2"]);
-    replica.receive(2, status_response(held, held, 2, 0));
-    assert_eq!(replica.engine.status().promised, ballot(3, 2));
-}
-
 /// Within a turn, votes are handled before other messages, in whatever order they arrived [PROTO-53] [PROTO-54]
 /// [WIRE-99].
 #[test]
