@@ -6,4 +6,5 @@ pub(crate) mod clauses;
 pub(crate) mod header;
 pub(crate) mod scenarios;
 pub(crate) mod spec;
+mod surface;
 pub(crate) mod tidy;

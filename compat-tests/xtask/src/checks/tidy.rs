@@ -5,12 +5,14 @@
 //! 3. Modules use only what the layering of docs/ARCHITECTURE.md allows. Test code is not bound by it.
 //! 4. No file names a directory of somebody's machine.
 //! 5. Relative links between documents lead somewhere.
+//! 6. The version changes when the public surface or a format does.
 
 use std::fmt;
 
 use anyhow::{Context as _, Result};
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
+use super::surface;
 use crate::base::sources::{Source, files, root};
 
 const LONG: usize = 600;
@@ -19,12 +21,12 @@ const TOO_LONG: usize = 1000;
 /// Text files that must not name a machine.
 const TEXT: &[&str] = &[
     ".rs", ".md", ".toml", ".sh", ".yml", ".json", ".c", ".h", ".cc", ".hh", ".cs", ".py", ".txt", "run",
-    ".in", ".service",
+    ".in", ".service", ".snap",
 ];
 
 /// Runs all checks over the repository. True when there is no finding.
 pub(crate) fn run() -> Result<bool> {
-    let findings = check(&files(root(), TEXT)?)?;
+    let findings = check_repository()?;
     for finding in &findings {
         println!("{finding}");
     }
@@ -42,6 +44,14 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: {}", self.path, self.line, self.what)
     }
+}
+
+fn check_repository() -> Result<Vec<Finding>> {
+    let sources = files(root(), TEXT)?;
+    let mut findings = check(&sources)?;
+    let other_surface = surface::check(&sources, env!("CARGO_PKG_VERSION"))?;
+    findings.extend(other_surface.map(|what| Finding { path: surface::RECORD.to_owned(), line: 1, what }));
+    Ok(findings)
 }
 
 fn check(sources: &[Source]) -> Result<Vec<Finding>> {
@@ -353,7 +363,7 @@ mod tests {
 
     #[test]
     fn the_repository_is_tidy() {
-        let found = check(&files(root(), TEXT).unwrap()).unwrap();
+        let found = check_repository().unwrap();
         let text: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert!(text.is_empty(), "{}", text.join("\n"));
     }
