@@ -107,12 +107,14 @@ fn a_seed_decides_everything() {
 
 /// These seeds meet rare courses of events: a skip while the application is asked about each message, a handover that meets an idle vote,
 /// an old directory that ends up as the sole voter, a wiped member that lags because of long votes, a key that is repeated across a reset
-/// of the time, a damaged member that starts with a bad build, and a wiped member beside another set.
+/// of the time, a damaged member that starts with a bad build, and members that are wiped or lose their identity beside another set.
 #[test]
 fn rare_courses_end_well() {
     let swarm =
         [830_667, 811_660, 830_496, 3_202_050, 3_207_278, 3_300_219].map(|seed| (seed, Profile::Swarm));
-    for (seed, profile) in swarm.into_iter().chain([810_417, 811_394].map(|seed| (seed, Profile::Belonging)))
+    for (seed, profile) in swarm
+        .into_iter()
+        .chain([810_417, 811_394, 5_002_000, 5_011_829].map(|seed| (seed, Profile::Belonging)))
     {
         assert_eq!(simulate(seed, profile, None).violation, None, "seed {seed} of {profile:?}");
     }

@@ -108,6 +108,14 @@ impl Member {
             }
             return;
         }
+        // Only its identity can show that an unknown replica in a later configuration is of this set. Without one, it has to wait.
+        if !is_of_set
+            && machine.settled().is_some()
+            && caller.is_some_and(|caller| caller.settled.is_none())
+            && message.header().configuration > cx.core.reached().1
+        {
+            return self.answer_only(cx, from, &message);
+        }
         if from.direction == Direction::Outbound {
             self.note_answer(cx, now, &message, announcement);
         }

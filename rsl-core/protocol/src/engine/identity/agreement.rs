@@ -4,7 +4,7 @@
 //! The proposer is a primary, so a majority has promised its ballot. It proceeds as follows:
 //! 1. It asks the members what they have accepted, and waits for members that have promised its ballot or a
 //!    higher one.
-//! 2. It takes the proposal with the highest ballot, or draws a new identity if there is none.
+//! 2. It takes the proposal with the highest ballot, else an identity that a member names, else it draws a new one.
 //! 3. It accepts the proposal itself and announces it. A member accepts it if it has promised exactly that
 //!    ballot.
 //! 4. When a majority has accepted, the identity is settled, and every other member adopts it.
@@ -295,7 +295,8 @@ impl Agreement {
         let known = claims().chain([&self.claim]).filter_map(|claim| claim.proposal);
         let highest = known.max_by_key(|proposal| proposal.ballot).map(|proposal| proposal.set);
         let ballot = round.ballot;
-        let set = highest.unwrap_or_else(|| self.draw());
+        let named = || self.members.values().flatten().find_map(|claim| claim.settled);
+        let set = highest.or_else(named).unwrap_or_else(|| self.draw());
         Some(SetClaim { settled: None, proposal: Some(SetProposal { ballot, set, accepted: true }) })
     }
 

@@ -371,6 +371,8 @@ impl SetIdentity {
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&Word { member, claim, kind }, promised);
+            // Nor does it remember an identity that it does not believe, because a later primary would propose that.
+            let heard = heard.filter(|own| !is_alone || own.settled.is_some());
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
         }
         Ok(())
