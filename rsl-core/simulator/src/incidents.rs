@@ -71,6 +71,12 @@ impl World<'_> {
         self.course.is_open && self.now > Instant(0) + self.plan.safety
     }
 
+    /// Whether half of the incident's time is over. The network then calms, and the clients write less. A set may commit less than they
+    /// submit, so that the primary's queue grows to minutes, and the requests of a repair wait in that queue like any others.
+    pub(super) fn is_incident_late(&self) -> bool {
+        self.course.is_open && self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2
+    }
+
     /// May upgrade the service of a node by one version before it starts.
     pub(super) fn upgrade_service(&mut self, node: usize) {
         if self.plan.service.has_versions && self.rng.chance(400) {
@@ -160,9 +166,7 @@ impl World<'_> {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
             self.nodes.iter().for_each(|node| node.disk.set_broken(false));
         }
-        if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2 {
-            // A lossy network may carry less than the clients submit. The primary's queue then grows without end, and the requests of a
-            // repair wait in it like any others.
+        if self.is_incident_late() {
             self.network.calm();
         }
         self.course.position = self.checker.population.planted.first().copied();
