@@ -45,8 +45,7 @@ impl World<'_> {
         let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
         let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
         self.after(pause, Event::Client);
-        let writes = if self.is_incident_late() { self.plan.writes.div_ceil(10) } else { self.plan.writes };
-        if !self.is_healed() && !self.rng.chance(writes) {
+        if !self.is_healed() && (!self.rng.chance(self.plan.writes) || self.do_clients_wait()) {
             return Ok(());
         }
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };

@@ -24,6 +24,8 @@ const OPERATOR_INTERVAL: Duration = Duration::from_millis(700);
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(20);
 /// An incident must be over this long after the safety phase, plus the time limit of the liveness phase.
 const INCIDENT_TIMEOUT: Duration = Duration::from_secs(600);
+/// While only an incident delays the healing, the clients leave at most about this many requests open at a member.
+const MAX_OPEN_REQUESTS: usize = 200;
 
 /// The progress of the plan's incident.
 #[derive(Debug, Default)]
@@ -71,10 +73,11 @@ impl World<'_> {
         self.course.is_open && self.now > Instant(0) + self.plan.safety
     }
 
-    /// Whether half of the incident's time is over. The network then calms, and the clients write less. A set may commit less than they
-    /// submit, so that the primary's queue grows to minutes, and the requests of a repair wait in that queue like any others.
-    pub(super) fn is_incident_late(&self) -> bool {
-        self.course.is_open && self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2
+    /// Whether the clients wait, because the safety phase is over and the set commits less than they submit. The primary's queue would
+    /// otherwise grow to many minutes, and the requests of a repair wait in that queue like any others.
+    pub(super) fn do_clients_wait(&self) -> bool {
+        let is_overloaded = |node| self.checker.open_requests(node).nth(MAX_OPEN_REQUESTS).is_some();
+        self.is_healing_overdue() && (0..self.nodes.len()).any(is_overloaded)
     }
 
     /// May upgrade the service of a node by one version before it starts.
@@ -165,9 +168,6 @@ impl World<'_> {
         if self.is_healing_overdue() {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
             self.nodes.iter().for_each(|node| node.disk.set_broken(false));
-        }
-        if self.is_incident_late() {
-            self.network.calm();
         }
         self.course.position = self.checker.population.planted.first().copied();
         let is_over = match (incident, self.course.position) {

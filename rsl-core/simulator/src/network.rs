@@ -103,15 +103,10 @@ impl Network {
 
     /// Ends all network faults.
     pub(super) fn heal(&mut self) {
-        self.calm();
+        self.weather = Weather::FAIR;
         self.storm_until = Instant(0);
         self.blocks.clear();
         self.healed = true;
-    }
-
-    /// Ends the steady loss and delay. Storms and partitions can still come.
-    pub(super) const fn calm(&mut self) {
-        self.weather = Weather::FAIR;
     }
 
     pub(super) fn block(&mut self, from: usize, to: usize, stop: Stop, until: Instant) {
