@@ -5,6 +5,8 @@ use super::*;
 
 /// The number of bytes to zero at a time. They hold six of the small votes of these tests.
 const ZEROES: usize = 4096;
+/// The step of member 1 in a log that is longer than that.
+const STAGGERED: usize = ZEROES - ZEROES / 32;
 
 fn over_zeroes() -> RestoreSettings {
     RestoreSettings { zeroes_ahead: ZEROES, ..settings() }
@@ -42,7 +44,7 @@ fn files_are_cut_when_they_are_left() {
     let long = log(&[vote(0, 1), vote(1, 1), vote(2, 1), big_vote(3, 1, 20_000)]);
     assert_eq!(file(&disk, 0), long);
     append(&mut writer, &[vote(4, 1)]);
-    assert_eq!(file(&disk, 0).len(), long.len() + 512 + ZEROES);
+    assert_eq!(file(&disk, 0).len(), long.len() + 512 + STAGGERED);
 
     writer.append(&vote(5, 1), Some(Decree(5))).unwrap();
     writer.flush().unwrap();
@@ -101,7 +103,7 @@ fn many_records_are_appended_together() {
     votes(280..=294).chunks(1).for_each(|vote| append(&mut writer, vote));
     assert_eq!(file(&disk, 0), log(&votes(0..=294)));
     append(&mut writer, &[vote(295, 1)]);
-    assert_eq!(file(&disk, 0).len(), 296 * 512 + ZEROES);
+    assert_eq!(file(&disk, 0).len(), 296 * 512 + STAGGERED);
 }
 
 /// A linked vote in a file shuts legacy replicas out, and tells the restart of the zeroes without any setting.
