@@ -46,6 +46,7 @@ fn a_newcomer_sees_both_kinds_of_service_with_their_pauses() {
     assert!(output.status.success(), "{text}");
     let (new, ported) = text.split_once("A service ported from Azure RSL.").unwrap();
     assert!(new.starts_with("A new service.") && ported.ends_with("executed exactly once\n"), "{text}");
+    assert!(!text.contains("\\n"), "{text}");
     assert_eq!([new, ported].map(|part| part.matches("Writes continued after").count()), [1, 1], "{text}");
 }
 

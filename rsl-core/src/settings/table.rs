@@ -1,8 +1,9 @@
 //! Every setting, declared once.
 //!
-//! A row has a description, the name, the type, and the default of ported services. It may continue with the default of `new`
-//! services, the limits (`in`), the `legacy` name, another name that is `also` known, and the [`Group`] of the manual that it stands
-//! `under`. Then use `config.NAME` where the setting matters, and run `rsl settings > docs/SETTINGS.md`. The engine gets its values
+//! A new row goes into `options`, because `parameters` follows the legacy table. A row has a description, the name, the type, and the
+//! default of ported services. It may continue with the default of `new` services, the limits (`in`), the `legacy` name, another name
+//! that is `also` known, the type that a setter of `Setup` takes (`by`), and the [`Group`] of the manual that it stands `under`.
+//! Then use `config.NAME` where the setting matters, and run `rsl settings > docs/SETTINGS.md`. The engine gets its values
 //! from [`Config::parameters`]. C, C++, C#, flags and environment variables need no change.
 
 use std::path::PathBuf;

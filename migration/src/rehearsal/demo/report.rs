@@ -130,7 +130,7 @@ impl Outcome {
     }
 
     /// What has happened, for a reader who knows none of our terms.
-    pub(super) fn story(&self) -> String {
+    pub(super) fn story(&self) -> Vec<String> {
         let mut lines = vec![format!(
             "{} replicas confirmed {} writes to a client.",
             self.replicas.len(),
@@ -143,13 +143,13 @@ impl Outcome {
         if self.executed > self.acknowledged {
             let more = self.executed - self.acknowledged;
             lines.push(format!(
-                "{more} more writes were stored, but the primary died before it could confirm them."
+                "{more} more writes were stored, but the primary died before it could confirm them. No answer means that the outcome is unknown."
             ));
         }
         if self.ok() {
             lines.push("In the end all replicas had the same state, and no confirmed write was lost or applied twice.".to_owned());
         }
-        lines.iter().map(|line| format!("  {line}\n")).collect()
+        lines.iter().map(|line| format!("  {line}")).collect()
     }
 
     /// The result as a table and a line for each finding.

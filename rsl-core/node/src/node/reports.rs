@@ -153,7 +153,7 @@ impl Reports {
 
     pub(super) fn tell_lost_files(&mut self, now: Instant, problem: &str) {
         if self.said.allows(now, ("lost files", MemberId::EMPTY)).is_some() {
-            tracing::error!(alert = true, "this replica could not restart: {problem}");
+            tracing::error!(alert = true, "this replica has lost files: {problem}");
         }
     }
 
