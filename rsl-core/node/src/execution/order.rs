@@ -8,7 +8,7 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// While votes are being fetched, execution stays at most this many bytes behind the newest one.
+/// While votes are being fetched, at most this many bytes of the newest ones wait to be executed.
 const READ_AHEAD_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
@@ -117,7 +117,7 @@ pub struct ExecutionOrder {
     /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
     hold: bool,
     /// Decrees are being fetched from another member, and a later decree may order a command in an earlier one to be skipped. So execution
-    /// lags behind the fetch [V7-52].
+    /// waits for later votes of the fetch [V7-52].
     reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
     gap: bool,

@@ -17,7 +17,7 @@ use crate::wire::{Named, Summary};
 
 /// A summary is repeated after this time although nothing has changed, because it may have been lost.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// Limits for a received summary. This release sends no longer list of checksums, and no longer client address.
+/// The most checksums and the longest client address that a summary may have. The summaries of this release stay within both.
 pub(crate) const MAX_CHECKSUMS: usize = 256;
 const MAX_CLIENT_ADDRESS: usize = 4096;
 
