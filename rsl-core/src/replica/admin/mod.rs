@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use crate::engine::Event;
 use crate::net::admin::{Caller, Requester};
@@ -32,6 +32,8 @@ const CHANGE: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(5);
 /// After this time the tool hears what a wish waits for, and repeats it.
 const WISH: Duration = Duration::from_secs(3);
+/// How long a replica that ends waits for the answers to the commands that it has begun.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
 
 /// Answers for one run of a replica.
@@ -41,6 +43,8 @@ pub(crate) struct Administration {
     files: Arc<Files>,
     /// Held during a change. The next one has to begin with its result.
     changing: Mutex<()>,
+    /// Held for reading from the start of a command until its answer is written.
+    answering: RwLock<()>,
     audit: Audit,
     last_transfer: keep_alive::LastTransfer,
 }
@@ -62,6 +66,7 @@ impl Administration {
             replica: replica.of_this_run(),
             files: Arc::clone(files),
             changing: Mutex::default(),
+            answering: RwLock::default(),
             audit: Audit::default(),
             last_transfer: keep_alive::LastTransfer::default(),
         }
@@ -75,6 +80,11 @@ impl Administration {
             Admin::Tls => return None,
         };
         Some(std::path::absolute(&path).unwrap_or(path))
+    }
+
+    /// Waits until the commands that have begun are answered. A command may itself have ended this run, as `TakeState` does.
+    pub(crate) fn finish_answers(&self) {
+        drop(self.answering.try_write_for(ANSWER_TIMEOUT));
     }
 
     /// Writes the answer, and what follows it.
@@ -113,6 +123,9 @@ impl Administration {
             return send(&failed(why), into);
         }
         self.audit.accepted(sender, request);
+        // A backup may take hours, and changes nothing, so the end of the run cuts it off.
+        let is_command = !matches!(request, Request::Backup | Request::Copy { .. });
+        let _answering = is_command.then(|| self.answering.read());
         let answer = match request {
             Request::Wish { edit, is_repeated } => self.wish(edit, *is_repeated),
             Request::Change { edit, force: true } => self.change(edit, Check::Nothing),

@@ -37,6 +37,13 @@ const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 pub(crate) struct Servers {
     _learn: LearnServer,
     _local: Option<LocalServer>,
+    source: Arc<LearnFiles>,
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        self.source.administration.finish_answers();
+    }
 }
 
 /// Which of the two could not be opened.
@@ -63,7 +70,7 @@ impl Servers {
         };
         let (shared, administration) = (&replica.run(), Administration::new(replica, machine, files));
         let socket = administration.socket();
-        let source: Arc<dyn LearnSource> = Arc::new(LearnFiles {
+        let source = Arc::new(LearnFiles {
             files: Arc::clone(files),
             shared: Arc::clone(shared),
             administration,
@@ -76,15 +83,21 @@ impl Servers {
                     format!("the socket {} of the setting admin: {error}; name another path", path.display());
                 io::Error::new(error.kind(), text)
             };
-            LocalServer::start(&path, Arc::clone(&source)).map_err(explain)
+            LocalServer::start(&path, Arc::<LearnFiles>::clone(&source)).map_err(explain)
         });
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
             _local: local.transpose().map_err(ServerFailure::Socket)?,
             // Closing the socket waits for its requests, and these for a loop that will not start.
-            _learn: LearnServer::start_at(settings, source, host, &AtomicBool::new(false))
-                .inspect_err(|_| shared.mailbox.close())
-                .map_err(ServerFailure::LearnPort)?,
+            _learn: LearnServer::start_at(
+                settings,
+                Arc::<LearnFiles>::clone(&source),
+                host,
+                &AtomicBool::new(false),
+            )
+            .inspect_err(|_| shared.mailbox.close())
+            .map_err(ServerFailure::LearnPort)?,
+            source,
         })
     }
 }

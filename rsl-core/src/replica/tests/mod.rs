@@ -1,5 +1,6 @@
 //! Tests of combined parts of a replica, and of whole replicas.
 
+mod answers;
 mod contract;
 mod exclusion;
 mod execution;
