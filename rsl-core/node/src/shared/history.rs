@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::checksums::{Checksums, term};
+use super::checksums::{Checksums, Comparison, compare, term};
 use crate::types::Decree;
 use crate::wire::{HistorySample, ListHash, Vote};
 
@@ -71,6 +71,11 @@ impl History {
         let decree = vote.decree();
         let hashes = self.after(decree).zip(self.after(decree.previous()));
         hashes.is_some_and(|(after, before)| after.wrapping_sub(before) != term(decree, checksum_of(vote)))
+    }
+
+    /// Whether the hashes of another member show that it has committed other entries.
+    pub(crate) fn differs_from(&self, theirs: &[(Decree, u64)]) -> bool {
+        matches!(compare(|decree| self.after(decree), theirs), Some(Comparison::Different(..)))
     }
 
     /// The known hashes after these decrees, and the first hash, in ascending order.

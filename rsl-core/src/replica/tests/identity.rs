@@ -10,7 +10,7 @@ use test_support::until;
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use super::three::TestCluster;
 use crate::engine::Role;
-use crate::format::{IDENTITY_FILE, Identity};
+use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity};
 use crate::replica::{Cookie, Grouping, Replica, StartError};
 use crate::settings::Setup;
 use crate::types::{MemberSet, ProtocolVersion};
@@ -133,4 +133,49 @@ fn a_directory_of_another_set_is_not_taken_in() {
     assert_eq!(own.executed(stranger), before, "it takes nothing over");
     assert!(own.executed(own.primary(None)).starts_with(&kept), "and gives nothing");
     own.unload();
+}
+
+/// Two members are put back from early snapshots, and serve. The third remembers that their logs were once longer, and tells them so as
+/// soon as they connect. It has another history, so they do not fall into doubt, in which they would wait for it forever [V7-46].
+#[test]
+fn a_member_with_another_history_cannot_show_that_a_directory_is_old() {
+    let mut set = TestCluster::start(ProtocolVersion::V6);
+    let root = set.place.path().to_owned();
+    let ids: Vec<String> = (0..3).map(|index| set.place.node(index).id.to_string()).collect();
+    let record = |index: usize| {
+        DirectoryRecord::decode(&fs::read(root.join(&ids[index]).join(IDENTITY_FILE)).unwrap().into())
+            .unwrap()
+    };
+    set.settle(b"early", 1);
+    until(|| (0..3).all(|index| record(index).identity.claim.settled.is_some()));
+    set.unload();
+    for id in &ids[..2] {
+        let snapshot = root.join(format!("snapshot-{id}"));
+        fs::create_dir(&snapshot).unwrap();
+        for file in
+            fs::read_dir(root.join(id)).unwrap().map(Result::unwrap).filter(|file| file.path().is_file())
+        {
+            fs::copy(file.path(), snapshot.join(file.file_name())).unwrap();
+        }
+    }
+    (0..3).for_each(|index| set.rejoin(index));
+    let mut cookies = 2..;
+    until(|| {
+        // What a member remembers of the others is written with each checkpoint.
+        set.settle(b"save", cookies.next().unwrap());
+        record(2).members.iter().filter(|known| known.held.0 > 50).count() == 2
+    });
+    set.unload();
+    for (index, id) in ids[..2].iter().enumerate() {
+        fs::remove_dir_all(root.join(id)).unwrap();
+        fs::rename(root.join(format!("snapshot-{id}")), root.join(id)).unwrap();
+        set.rejoin(index);
+    }
+    // Enough decrees that the third member has kept a hash to compare, and fewer than it remembers.
+    cookies.by_ref().take(20).for_each(|cookie| _ = set.serve(b"after the restore", cookie, Some(2)));
+    set.unload();
+    [2, 0, 1].into_iter().for_each(|index| set.rejoin(index));
+    set.serve(b"beside the third", cookies.next().unwrap(), Some(2));
+    assert!(!set.replicas[2].1.events().contains(&Event::Status(true)));
+    set.unload();
 }

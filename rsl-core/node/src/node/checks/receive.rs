@@ -386,7 +386,11 @@ impl Member {
             self.refusals.elsewhere_at = Some(now);
         }
         // A member with another history cannot show that this directory is old, unless it is in a later configuration.
-        let is_apart = self.summaries.differences.of(member).is_some() && theirs <= cx.core.reached().1;
+        // The reminder's own hashes are compared too, because it may be the first that this replica hears of the sender's process.
+        let states_other = |stated: Statement| cx.state.history.lock().differs_from(&stated.history);
+        let is_apart = theirs <= cx.core.reached().1
+            && (self.summaries.differences.of(member).is_some()
+                || reminder.statement.is_some_and(states_other));
         if !is_apart && identity.generations.is_outdated_by(reminder) {
             // A replica that is already in doubt reports why it waits, so it needs no alert.
             if !cx.core.must_relearn() {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::super::checksums::{Comparison, compare};
 use super::*;
 use crate::types::{Ballot, MemberId, MemberSet, Node, ProtocolVersion};
 use crate::wire::{Header, VoteContent};
@@ -28,17 +27,13 @@ fn new(last: u64, odd: u64) -> History {
     grown(History::resume(Decree::ZERO, &[]), last, odd)
 }
 
-fn differs(own: &History, stated: &[(Decree, u64)]) -> bool {
-    matches!(compare(|decree| own.after(decree), stated), Some(Comparison::Different(..)))
-}
-
 /// [V7-47]
 #[test]
 fn a_difference_outlives_a_restart_from_a_later_checkpoint() {
     let (sound, checkpoint) = (new(5000, 0), Decree(3001));
     for odd in [0, 7] {
         let restarted = History::resume(checkpoint, &new(3500, odd).to_store([checkpoint]));
-        assert_eq!(differs(&sound, &restarted.stated(Some(checkpoint))), odd > 0);
+        assert_eq!(sound.differs_from(&restarted.stated(Some(checkpoint))), odd > 0);
         assert_eq!(sound.refutes(checkpoint.next(), restarted.proof(checkpoint.next())), odd > 0);
     }
 }
@@ -48,17 +43,17 @@ fn a_difference_outlives_a_restart_from_a_later_checkpoint() {
 fn what_precedes_a_checkpoint_without_a_hash_is_unknown() {
     let (sound, stale) = (new(200, 0), new(90, 7).to_store([Decree(90)]));
     let restarted = |odd| grown(History::resume(Decree(101), &stale), 150, odd);
-    assert!(!differs(&sound, &restarted(0).stated(None)));
+    assert!(!sound.differs_from(&restarted(0).stated(None)));
     assert!(!sound.refutes(Decree(151), restarted(0).proof(Decree(151))));
-    assert!(differs(&sound, &restarted(120).stated(None)));
+    assert!(sound.differs_from(&restarted(120).stated(None)));
 }
 
 /// [V7-47]
 #[test]
 fn a_member_that_is_behind_can_compare_the_answer_to_its_statement() {
     let (ahead, behind) = (new(900, 0), new(21, 21));
-    assert!(!differs(&behind, &ahead.stated(None)));
-    assert!(differs(&behind, &ahead.answer(&behind.stated(None)).unwrap()));
+    assert!(!behind.differs_from(&ahead.stated(None)));
+    assert!(behind.differs_from(&ahead.answer(&behind.stated(None)).unwrap()));
 }
 
 /// [V7-47]
@@ -72,7 +67,7 @@ fn changes_of_the_members_count_except_beside_earlier_releases() {
         history.add(&vote(5, &VoteContent { reconfiguration, ..VoteContent::default() }));
         grown(history, 9, 0)
     };
-    assert!(differs(&changed(1), &changed(2).stated(None)));
+    assert!(changed(1).differs_from(&changed(2).stated(None)));
     assert_eq!(
         compare(|at| changed(1).after(at), &changed(2).sample()),
         Some(Comparison::Same(Decree(6), Decree(9)))
