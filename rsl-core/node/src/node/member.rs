@@ -298,7 +298,7 @@ impl<C: Consensus> Duties<C> for Member {
             self.summaries.judge(cx, &mut self.identity, now, of_service);
             Founding::report_stranded(cx, &self.identity, now);
         }
-        self.founding.watch(cx, &self.identity, now);
+        self.founding.watch(cx, &self.identity, turn);
         if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
             self.summaries.update_held(&cx.core, is_logged);
             let for_repair = self.file_watch.is_repairing().then(|| cx.core.status().copy_at).flatten();

@@ -151,7 +151,7 @@ impl<C: Consensus> Driver<C> {
         if self.is_paused() || !self.node.takes_messages() {
             return Some(PAUSED);
         }
-        let deadline = [self.node.deadline(), self.net.deadline(), wake_at].into_iter().flatten().min();
+        let deadline = self.node.deadline().into_iter().chain(self.net.deadline()).chain(wake_at).min();
         deadline.map(|at| self.shared.clock.until(at))
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::engine::{Consensus, Role};
 use crate::node::checks::IdentityState;
 use crate::node::context::Context;
+use crate::node::duties::Turn;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
 
@@ -73,12 +74,14 @@ pub(crate) enum Founding {
 
 impl Founding {
     /// Warns once if the set is founded without a member that would be stranded if it ran the legacy library.
-    pub(crate) fn watch(&mut self, cx: &Context<impl Consensus>, identity: &IdentityState, now: Instant) {
+    pub(crate) fn watch(&mut self, cx: &Context<impl Consensus>, identity: &IdentityState, turn: Turn<'_>) {
+        let now = turn.now;
         match *self {
             Founding::NotSeen if cx.core.passed() > Decree::ZERO => *self = Founding::Over,
             Founding::NotSeen if matches!(cx.core.role(), Role::Primary | Role::Secondary) => {
                 *self = Founding::Until(now + FOUNDING_PERIOD);
             }
+            Founding::Until(_) if !turn.is_periodic => {}
             // A member that is added is no founder.
             Founding::Until(end) if now >= end || cx.core.status().configuration > 1 => {
                 *self = Founding::Over
