@@ -148,7 +148,8 @@ fn a_damaged_identity_is_named_with_what_follows() {
         assert_eq!(inspected["restart"]["maxAcceptedDecree"], 1);
         let line = json(&verified)["problems"][0].as_str().unwrap().to_owned();
         assert!(
-            line.starts_with("identity.dat: ") && line.contains("the next start writes a new one"),
+            line.starts_with("identity.dat: ")
+                && line.contains("a replica that starts here writes a new one"),
             "{line}"
         );
         assert!(text.contains(&format!("! {line}")), "{text}");

@@ -182,7 +182,7 @@ impl fmt::Display for IdentityAtStart {
             }
             IdentityAtStart::Damaged(error) => write!(
                 f,
-                "the identity file is damaged ({error}): the next start writes a new one and learns the identity of the set \
+                "the identity file is damaged ({error}): a replica that starts here writes a new one and learns the identity of the set \
                  from the other members; make sure that this directory is the member's own (see docs/RECOVERY.md#a-damaged-identity-file)"
             ),
             IdentityAtStart::Unreadable(error) => write!(

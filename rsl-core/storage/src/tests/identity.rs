@@ -59,7 +59,7 @@ fn a_start_knows_what_a_damaged_identity_file_means() {
     for damaged in cut.chain(flipped).chain([later.clone()]) {
         let start = found(&damaged);
         assert!(matches!(start, IdentityAtStart::Damaged(_)), "{start}, {damaged:?}");
-        assert!(start.to_string().contains("the next start writes a new one"), "{start}");
+        assert!(start.to_string().contains("a replica that starts here writes a new one"), "{start}");
     }
     later.extend(crate::wire::checksum(&later).to_le_bytes());
     assert!(matches!(found(&later), IdentityAtStart::Kept(kept) if kept == identity));
