@@ -521,3 +521,6 @@ impl ExecutionOrder {
         self.jobs.push_back(Job::StateCopied(decree));
     }
 }
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests;

@@ -30,8 +30,12 @@ pub struct Stored {
 
 impl Stored {
     pub(crate) fn resume(&self, resume: &Resume) {
-        self.is_on.store(true, Ordering::SeqCst);
+        self.turn_on();
         self.skip_through(resume.skips_through());
+    }
+
+    pub(crate) fn turn_on(&self) {
+        self.is_on.store(true, Ordering::SeqCst);
     }
 
     /// Whether the application keeps its state on disk.

@@ -1,0 +1,29 @@
+//! Tests of what execution waits for.
+
+use super::*;
+use crate::shared::{Admission, CallbackLock};
+use crate::types::{Ballot, MemberId, ProtocolVersion};
+use crate::wire::{Header, VoteContent};
+
+/// The other members can commit an entry before the primary's own log has it [PROTO-25].
+#[test]
+fn only_a_state_on_disk_waits_for_the_own_log() {
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
+    let vote = Vote::new(header, &VoteContent::default()).unwrap();
+    for is_on_disk in [false, true] {
+        let state = NodeState::new(Admission::new(1, 1), 0, CallbackLock::default());
+        is_on_disk.then(|| state.stored.turn_on());
+        state.progress.set_unlogged(Some(Decree(1)));
+        let mut order = ExecutionOrder::new(u64::MAX);
+        order.submit(
+            &state,
+            Instant(0),
+            [Apply::Execute { vote: vote.clone(), tokens: Vec::new(), change: None }],
+        );
+        if is_on_disk {
+            assert!(matches!(order.next(&state), Due::Nothing));
+            state.progress.set_unlogged(None);
+        }
+        assert!(matches!(order.next(&state), Due::Step(_)));
+    }
+}
