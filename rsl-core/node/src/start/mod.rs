@@ -265,7 +265,7 @@ fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
             ?given,
             ?members,
             configuration = found.number,
-            "the given members are ignored: the directory holds another set"
+            "the given members are ignored: the directory holds another list of members"
         );
     }
 }
