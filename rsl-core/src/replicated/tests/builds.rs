@@ -217,11 +217,24 @@ async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
     }
     set[0].write_anywhere(&0, TEST_TIMEOUT).await.unwrap();
     until(|| bindings::health(&set[2]).not_ready.is_empty()).await;
+    // Only secondaries save.
+    while !set[..2].iter().any(Replicated::is_leader) {
+        set[2].transfer_leadership().await;
+        until(|| set.iter().any(Replicated::is_leader)).await;
+    }
     set[0].write_anywhere(&5, TEST_TIMEOUT).await.unwrap();
-    // The call fails if the bad member leads.
-    drop(set.iter().find(|member| member.is_leader()).unwrap().checkpoint().await);
+    if let Some(leader) = set.iter().find(|member| member.is_leader()) {
+        // An election on a busy machine can fail the call.
+        drop(leader.checkpoint().await);
+    }
     until(|| refusal(&set[2]).is_some()).await;
-    assert_eq!(set[2].replica().status().unwrap().log_range.checkpointed_decree.0, 0);
+    // The bad member may have copied a sound checkpoint, so a sound build shows what its files hold.
+    set.pop().unwrap().shutdown().await;
+    let settings = Settings::new(&place.0, "3", &members).unwrap();
+    let mended = Replicated::start(settings, || Total(0, Build::First)).await.unwrap();
+    until(|| mended.read_local(|total| total.0) > 0).await;
+    assert_eq!(mended.read_local(|total| total.0), 5);
+    set.push(mended);
     set.iter().for_each(|member| member.replica().unload());
 }
 
