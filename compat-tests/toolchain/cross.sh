@@ -70,18 +70,20 @@ unpacked() {
     env -u RUSTUP_TOOLCHAIN -u CARGO -u RUSTC PATH="$rust/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
         LD_LIBRARY_PATH="$rust/lib/x86_64-linux-gnu" "$@"
 }
-if [ ! -e "$rust/lib/rustlib/$target/lib/complete" ]; then
+if [ ! -e "$rust/lib/rustlib/$target/lib/complete-with-bitcode" ]; then
     echo "building std for $target" >&2
     # Not as a dynamic library, which would have to be linked.
     sed -i 's/^crate-type = \["dylib", "rlib"\]$/crate-type = ["rlib"]/' "$rust"/src/rustc-*/library/std/Cargo.toml
+    # Release builds optimise at link time, which needs the bitcode of std.
     unpacked env RUSTC_BOOTSTRAP=1 __CARGO_DEFAULT_LIB_METADATA=stablestd \
-        RUSTFLAGS="-Zforce-unstable-if-unmarked -Cembed-bitcode=no" \
+        RUSTFLAGS="-Zforce-unstable-if-unmarked -Cembed-bitcode=yes" \
         cargo build --quiet --manifest-path "$rust"/src/rustc-*/library/sysroot/Cargo.toml --target "$target" \
         --release --features "panic-unwind backtrace" --target-dir "$cache/std"
+    rm -rf "$rust/lib/rustlib/$target/lib"
     mkdir -p "$rust/lib/rustlib/$target/lib"
     cp "$cache/std/$target"/release/deps/lib*.rlib "$rust/lib/rustlib/$target/lib/"
     rm -rf "$cache/std"
-    touch "$rust/lib/rustlib/$target/lib/complete"
+    touch "$rust/lib/rustlib/$target/lib/complete-with-bitcode"
 fi
 if [ "$target" = x86_64-pc-windows-gnu ] && [ ! -e "$WINEPREFIX/complete" ]; then
     echo "making a Wine prefix" >&2
