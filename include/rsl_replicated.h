@@ -1505,14 +1505,15 @@ template <class S, class Make> struct Application {
             } else {
                 const Answer value = run(own(state), *command);
                 std::string space;
-                std::string_view bytes = no_answer;
+                std::string_view bytes;
                 try {
                     bytes = encoded(value, space);
                 } catch (const std::bad_alloc&) {
                     // The other members may have the memory, and would give another answer.
                     throw;
                 } catch (...) {
-                    // The caller gets AnswerLost.
+                    // The caller gets AnswerLost. With MinGW, the call that has thrown may have overwritten the variable.
+                    bytes = no_answer;
                 }
                 put(answer, bytes);
             }
