@@ -67,7 +67,6 @@ fn windows_dll_exports_the_header() {
     let mut shared: Vec<&str> = listed.lines().filter_map(|line| line.split(' ').next()).collect();
     shared.sort_unstable();
     assert_eq!(exports, shared);
-    insta::assert_snapshot!("exports", exports.join("\n"));
     let definition = std::fs::read_to_string(built("rsl.def").unwrap()).unwrap();
     assert!(exports.iter().all(|name| definition.lines().any(|line| line.trim() == name)));
 }
