@@ -217,16 +217,15 @@ async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
     }
     set[0].write_anywhere(&0, TEST_TIMEOUT).await.unwrap();
     until(|| bindings::health(&set[2]).not_ready.is_empty()).await;
-    // Only secondaries save.
-    while !set[..2].iter().any(Replicated::is_leader) {
+    // The bad member must be a secondary, because the primary saves no checkpoint of its own.
+    let started = std::time::Instant::now();
+    while leader(&set).await == 2 {
+        assert!(started.elapsed() < TEST_TIMEOUT, "the bad member remains the primary");
         set[2].transfer_leadership().await;
-        until(|| set.iter().any(Replicated::is_leader)).await;
     }
     set[0].write_anywhere(&5, TEST_TIMEOUT).await.unwrap();
-    if let Some(leader) = set.iter().find(|member| member.is_leader()) {
-        // An election on a busy machine can fail the call.
-        drop(leader.checkpoint().await);
-    }
+    // An election on a busy machine can fail the call.
+    drop(set[leader(&set).await].checkpoint().await);
     until(|| refusal(&set[2]).is_some()).await;
     // The bad member may have copied a sound checkpoint, so a sound build shows what its files hold.
     set.pop().unwrap().shutdown().await;
