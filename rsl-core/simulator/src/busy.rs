@@ -1,10 +1,11 @@
-//! Slow members do not depose a primary.
+//! Slow members and slow links are not taken for broken ones.
 
 use std::time::Duration;
 
 use super::plan::{Fault, Plan, Profile, Weather};
 use super::trace::Trace;
 use super::world::World;
+use rsl_core_protocol::types::RareBranch;
 
 /// Throughout the run, one member's syncs take up to 1.5 s, and another member executes slowly. Either may be the primary. No primary steps
 /// down, and a run has fewer than two elections on average [HARD-323].
@@ -34,4 +35,25 @@ fn a_busy_primary_stays_in_office() {
         promotions += world.elected;
     }
     assert!(runs > 5 && promotions < runs * 2, "{promotions} promotions in {runs} runs");
+}
+
+/// The only fault is a request that takes six election delays to arrive. Its sender sees no progress once the last byte is in the network's
+/// buffers, so only the receiver's receipts keep it from replacing the connection [V7-43].
+#[test]
+fn a_slow_link_keeps_its_connection() {
+    let mut runs = 0;
+    for seed in 0..20 {
+        let mut plan = Plan::new(seed, Profile::Ci);
+        if plan.initial < 3 || plan.initial != plan.versions.len() || plan.bootstrap {
+            continue;
+        }
+        let delay = plan.settings.election_delay;
+        (plan.weather, plan.frail, plan.liar) = (Weather::FAIR, Vec::new(), None);
+        (plan.long_packet_takes, plan.long_requests) = (delay * 6, false);
+        (plan.faults, plan.safety) = (vec![(delay * 4, Fault::LongRequest)], delay * 12);
+        let result = World::new(&plan, Trace::new(None)).run();
+        assert_eq!((result, RareBranch::Redialed.take_count()), (Ok(()), 0), "seed {seed}");
+        runs += u32::from(RareBranch::LongMessage.take_count() > 0);
+    }
+    assert!(runs > 5, "only {runs} runs had a long message");
 }
