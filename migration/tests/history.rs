@@ -9,11 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use migration::host::ports::lease;
-use migration::host::{Cluster, HostSettings, Member};
+use migration::host::{Cluster, Host, HostSettings, Member};
 use rsl_core::format::{PROGRESS_FILE, Progress};
 use rsl_core::storage::{OsDisk, read_lineage, read_record};
 use rsl_core::types::SetId;
 use serde_json::Value;
+use test_support::until_ok;
 
 use crate::fixture::{Plan, READY_TIMEOUT, RSL, Set, is_stable, legacy, ours};
 
@@ -86,6 +87,38 @@ fn founders_wait_for_all_of_them() {
     assert_eq!(set.cluster.primary(), None);
     set.restart(2);
     set.replicate_five();
+}
+
+/// The others refuse the duplicate, so it must not tell the operator to start them, or to vouch for it.
+#[test]
+fn a_duplicate_is_named_as_such() {
+    let mut set = Set::serving();
+    let (place, leases) = (set.secondary(), lease(2).unwrap());
+    let (own, member) =
+        (set.members[place].clone(), Member::on_loopback(&set.members[place].id, leases[0].first()));
+    let addresses = [&own, &member].map(|member| member.learn_address().to_string());
+    let log_dir = tempfile::tempdir_in(&set.base).unwrap().keep();
+    let mut settings = set.cluster.host(place).settings().clone();
+    settings.members[place] = member.clone();
+    let settings = HostSettings {
+        member,
+        dir: log_dir.join("data"),
+        log_dir,
+        control_port: leases[1].first(),
+        ..settings
+    };
+    let _duplicate = Host::start(&ours(), settings).unwrap();
+    let says = |words: &[&str], wanted: &str| {
+        until_ok(|| {
+            let output = Command::new(RSL).args(words).args(&addresses).output().unwrap();
+            let text =
+                String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+            if text.contains(wanted) { Ok(text) } else { Err(text) }
+        })
+    };
+    let status = says(&["status"], &format!("two processes run as member {}", own.id));
+    assert!(!status.contains("Nothing to do") && !status.contains(&i64::MAX.to_string()), "{status}");
+    says(&["monitor"], "does not count this replica: it knows this member id at another address");
 }
 
 /// The first restored member stays out, and keeps the backup. When all are restored, the set has the state of the backup.

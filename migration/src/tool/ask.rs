@@ -204,3 +204,8 @@ pub(crate) fn role(number: u32) -> String {
         other => format!("unknown ({other})"),
     }
 }
+
+/// The first decree of a log as text. A replica without a log reports the largest signed number.
+pub(crate) fn first_decree(decree: u64) -> String {
+    if decree == i64::MAX.unsigned_abs() { "none".to_owned() } else { decree.to_string() }
+}

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::common::output;
 use crate::common::text_input::values::duration;
 use crate::common::tls::TlsArgs;
-use crate::tool::ask::{Answer, find, for_all, release, role, version};
+use crate::tool::ask::{Answer, find, first_decree, for_all, release, role, version};
 use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 
 /// Ask replicas, old or new, for decree, ballot, role, log, checkpoint, replica set and release.
@@ -78,7 +78,8 @@ impl Args {
                 table.add_row(cells.into_iter().map(Escaped));
             }
             output::print(&table);
-            for (name, why) in named.filter_map(|(name, answer)| Some((name, answer.as_ref().err()?))) {
+            for (name, why) in named.clone().filter_map(|(name, answer)| Some((name, answer.as_ref().err()?)))
+            {
                 output::print_line(Escaped(format!("{name} does not answer: {why}")));
             }
             for (set, replicas) in sets {
@@ -91,8 +92,13 @@ impl Args {
             for (release, replicas) in by_release {
                 output::print_line(Escaped(format!("release {release}: {}", replicas.join(", "))));
             }
-            let mut announcements = answers.iter().filter_map(|answer| answer.as_ref().ok()?.1.as_ref());
-            if announcements.any(|announcement| announcement.claim.settled.is_none()) {
+            duplicates(named).into_iter().for_each(|line| output::print_line(Escaped(line)));
+            // A replica that is neither primary nor secondary may need the operator, so it gets no reassurance.
+            let serves_without_identity = |(response, announcement): &Answer| {
+                matches!(response.state, 1 | 2)
+                    && announcement.is_some_and(|word| word.claim.settled.is_none())
+            };
+            if answers.iter().flatten().any(serves_without_identity) {
                 NO_IDENTITY.iter().for_each(output::print_line);
             }
         }
@@ -111,6 +117,24 @@ fn sets<'a>(
         }
     }
     sets
+}
+
+/// A line for each two processes that have one member id, unless they belong to different sets.
+fn duplicates<'a>(answers: impl Iterator<Item = (&'a String, &'a Result<Answer, String>)>) -> Vec<String> {
+    let (mut first_of_id, mut lines) = (BTreeMap::new(), Vec::new());
+    for (name, answer) in answers {
+        let Ok((response, Some(word))) = answer else { continue };
+        let member = response.header.member;
+        let (first_name, first) = *first_of_id.entry(member).or_insert((name, word));
+        let is_one_set = first.claim.settled.zip(word.claim.settled).is_none_or(|(one, other)| one == other);
+        if first.incarnation != word.incarnation && is_one_set {
+            lines.push(format!(
+                "two processes run as member {member}, at {first_name} and at {name}: stop the one that the list of members \
+                 does not name (see docs/RECOVERY.md#a-member-has-moved)"
+            ));
+        }
+    }
+    lines
 }
 
 fn to_json(name: &str, answer: &Result<Answer, String>, release: Option<&String>) -> Value {
@@ -153,7 +177,7 @@ fn to_row(name: &str, answer @ (response, _): &Answer) -> Vec<String> {
         ballot_text(&response.max_ballot),
         header.configuration.to_string(),
         version(answer).to_string(),
-        response.log.min_decree_in_log.0.to_string(),
+        first_decree(response.log.min_decree_in_log.0),
         match response.log.checkpointed_decree.0 {
             0 => "none".to_owned(),
             decree => format!("{decree} ({} bytes)", response.log.checkpoint_size),

@@ -17,14 +17,12 @@ use super::advice::{Advice, Urgency, advice};
 use super::health::{State, health};
 use super::history::{History, PRIMARY, SECONDARY};
 use super::swap::against_swap;
-use crate::tool::ask::role;
+use crate::tool::ask::{first_decree, role};
 
 /// The interval between redraws and keyboard polls.
 const FRAME: Duration = Duration::from_millis(250);
 
 const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "version", "log from", "checkpoint"];
-/// What a replica without a log gives as its first decree.
-const NO_LOG: u64 = i64::MAX.unsigned_abs();
 /// The number of columns that even a narrow terminal shows.
 const ESSENTIAL: usize = 3;
 /// The width that plain text aims at.
@@ -73,7 +71,7 @@ impl Cells {
                     said.decree.to_string(),
                     (now.newest() - said.decree).to_string(),
                     format!("{}{}", said.version, if said.is_legacy { ", legacy" } else { "" }),
-                    if said.log_from == NO_LOG { "none".to_owned() } else { said.log_from.to_string() },
+                    first_decree(said.log_from),
                     said.checkpoint.map_or_else(
                         || "none".to_owned(),
                         |(decree, size)| format!("{decree} ({})", HumanBytes(size)),

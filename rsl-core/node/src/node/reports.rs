@@ -21,10 +21,14 @@ pub(super) struct Reports {
     repairs: LogLimit<String>,
     /// Since when a legacy member is connected that cannot read the votes of the set.
     excluded_since: Option<Instant>,
+    /// The last refusal of this replica by another member.
+    refusal: Option<(Instant, MemberId, Refusal)>,
 }
 
 /// A member of this release identifies itself within this time. Until then it looks like a legacy member.
 const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
+/// How long a refusal explains a member's silence. This replica asks such a member more often, and is refused each time.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 
 impl Reports {
     /// Reports that a legacy member is connected although the set has several votes in flight.
@@ -84,11 +88,19 @@ impl Reports {
         refusal: Refusal,
         configuration: u32,
     ) {
+        self.refusal = Some((now, member, refusal));
         if self.said.allows(now, ("refusal", member)).is_some() {
             tracing::warn!(
                 "member {member}, which is in configuration {configuration}, does not count this replica: {refusal}"
             );
         }
+    }
+
+    /// The refusal by one of these members, if it is recent.
+    pub(super) fn refusal_by(&self, now: Instant, members: &[MemberId]) -> Option<String> {
+        let (at, member, refusal) = self.refusal?;
+        (now.since(at) < REFUSAL_MEMORY && members.contains(&member))
+            .then(|| format!("member {member} does not count this replica: {refusal}"))
     }
 
     pub(super) fn tell_no_summaries(&mut self, now: Instant, member: MemberId) {

@@ -10,13 +10,14 @@ pub(super) use self::lag::Lag;
 use super::context::Context;
 use super::duties::Trouble;
 use super::reports::Reports;
-use crate::engine::{Consensus, Role};
+use crate::engine::{Consensus, Role, Unready, Wait};
 use crate::types::Instant;
 
 /// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
 pub(super) fn unready(cx: &Context<impl Consensus>, trouble: Trouble, now: Instant) -> Option<String> {
     let (lately, progress) = (cx.absences.lately(), &cx.state.progress);
-    let of_engine = || cx.core.unready(now).map(|why| why.to_string());
+    let of_engine =
+        || cx.core.unready(now).map(|why| refusal(cx, &why, now).unwrap_or_else(|| why.to_string()));
     let own = trouble.reported.or(trouble.awaited_identity).or_else(of_engine);
     own.or(trouble.awaited_confirmation).or_else(|| {
         let lags = cx.lag.exceeds(lately, now, progress.finished());
@@ -28,6 +29,16 @@ pub(super) fn unready(cx: &Context<impl Consensus>, trouble: Trouble, now: Insta
             )
         })
     })
+}
+
+/// To the engine, a member that refuses this replica is silent. Its advice to start that member, or to vouch, would mislead.
+fn refusal(cx: &Context<impl Consensus>, why: &Unready, now: Instant) -> Option<String> {
+    let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })
+    | Unready::NoMajority { silent }) = why
+    else {
+        return None;
+    };
+    cx.reports.refusal_by(now, silent)
 }
 
 /// Warns about the members that the set has been unable to count on for a while.
