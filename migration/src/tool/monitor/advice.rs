@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::history::{History, INACTIVE, PRIMARY, Said, Sample};
+use super::history::{History, INACTIVE, PRIMARY, SECONDARY, Said, Sample};
 
 /// The longest election with the default settings.
 const ELECTION: Duration = Duration::from_secs(30);
@@ -116,10 +116,11 @@ fn primaries(history: &History, now: &Sample, found: &mut Found) {
         several => {
             let text = format!(
                 "{} say that they are primary: the older one steps down as soon as the other one reaches it; if this lasts, \
-                 the network between them is broken",
+                 the network between them is broken, or the set has split (see docs/RECOVERY.md#two-primaries)",
                 several.join(" and ")
             );
-            found.add(Urgency::Warning, text);
+            let lasts = history.since(|sample| members(sample).len() > 1) > ELECTION;
+            found.add(if lasts { Urgency::Alarm } else { Urgency::Warning }, text);
         }
     }
 }
@@ -173,7 +174,9 @@ fn agreement(now: &Sample, found: &mut Found) {
         let text = format!("{} still has the members of configuration {}", said.member, said.configuration);
         found.add(Urgency::Note, text);
     }
-    let versions: BTreeSet<u16> = now.answered().map(|said| said.version).collect();
+    // A replica that has yet to join reports the version that it has started with.
+    let working = now.answered().filter(|said| matches!(said.role, PRIMARY | SECONDARY));
+    let versions: BTreeSet<u16> = working.map(|said| said.version).collect();
     if versions.len() > 1 {
         let versions: Vec<String> = versions.iter().map(u16::to_string).collect();
         let text =
@@ -186,7 +189,6 @@ fn agreement(now: &Sample, found: &mut Found) {
 pub(super) mod tests {
     use std::time::Instant;
 
-    use super::super::history::SECONDARY;
     use super::*;
 
     pub(in crate::tool::monitor) fn said(member: &str, role: u32, decree: u64) -> Result<Said, String> {
@@ -239,6 +241,24 @@ pub(super) mod tests {
         assert_eq!(most_urgent(&history(vec![leaderless()])), Some(Urgency::Warning));
         let long = history((0..5).map(|_| leaderless()).collect());
         assert_eq!(most_urgent(&long), Some(Urgency::Alarm));
+    }
+
+    #[test]
+    fn two_primaries_that_last_are_an_alarm() {
+        let split = || vec![said("1", PRIMARY, 5), said("2", SECONDARY, 5), said("4", PRIMARY, 9)];
+        assert_eq!(most_urgent(&history(vec![split()])), Some(Urgency::Warning));
+        assert_eq!(most_urgent(&history((0..5).map(|_| split()).collect())), Some(Urgency::Alarm));
+    }
+
+    #[test]
+    fn only_working_members_have_mixed_versions() {
+        let is_mixed = |role| {
+            let newer = said("1", PRIMARY, 5).map(|said| Said { version: 7, ..said });
+            advice(&history(vec![vec![newer, said("2", role, 5)]]))
+                .iter()
+                .any(|found| found.text.contains("mixed"))
+        };
+        assert_eq!([is_mixed(SECONDARY), is_mixed(4)], [true, false]);
     }
 
     #[test]
