@@ -153,7 +153,8 @@ fn common() -> Result<Vec<Entry>> {
 /// What a reader needs beside the headers, with the directories of the repository, so that links lead somewhere.
 fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
-    let mut entries = vec![document("LICENSE"), document("README.md"), document("CHANGELOG.md")];
+    let mut entries = Vec::from(["LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(document));
+    entries.extend(["csharp-bindings/README.md", "csharp-bindings/Replicated/README.md"].map(document));
     for from in ["docs", "docs/adr", "docs/spec", "docs/pictures", "docs/monitoring"] {
         entries.extend(directory(
             &format!("share/doc/rsl/{from}"),
