@@ -1,6 +1,6 @@
 //! `cargo xtask nightly`: what takes too long for every change. `cargo xtask release`: other systems, and the packages.
 //!
-//! They need more than `cargo xtask test` installs. A step installs what it needs, and fails if it cannot.
+//! Both first install what `cargo xtask test` needs. A step installs what it needs beyond that, and fails if it cannot.
 
 use std::path::Path;
 use std::process::Command;
@@ -48,6 +48,7 @@ pub(crate) struct Args {
 
 /// Runs the long steps. True when all that ran have passed.
 pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Result<bool> {
+    prerequisites::for_tests(false)?;
     let minutes = minutes.map(u64::from);
     let mut steps = Steps::only(only).within(minutes.map(Duration::from_mins));
     let count = minutes.map_or(SEEDS, |minutes| minutes * SEEDS_PER_MINUTE);
@@ -76,6 +77,7 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
 
 /// Runs the steps for Windows, ARM, macOS, every .NET runtime, guests and packages. True when all passed.
 pub(crate) fn release(only: Vec<String>) -> Result<bool> {
+    prerequisites::for_tests(false)?;
     let mut steps = Steps::only(only);
     steps.run("get .NET", get_dotnet);
     windows::add_steps(&mut steps, true);
