@@ -116,8 +116,7 @@ fn a_duplicate_is_named_as_such() {
             if text.contains(wanted) { Ok(text) } else { Err(text) }
         })
     };
-    let status = says(&["status"], &format!("two processes run as member {}", own.id));
-    assert!(!status.contains("Nothing to do") && !status.contains(&i64::MAX.to_string()), "{status}");
+    says(&["status"], &format!("two processes run as member {}", own.id));
     says(&["monitor"], "does not count this replica: it knows this member id at another address");
 }
 

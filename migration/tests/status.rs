@@ -21,11 +21,21 @@ fn learn_port_of(
     id: &str,
     announcement: Option<Announcement>,
 ) -> (String, JoinHandle<Vec<u8>>) {
+    changed_learn_port(version, id, announcement, |_| {})
+}
+
+/// The same with a status that `change` has edited.
+fn changed_learn_port(
+    version: ProtocolVersion,
+    id: &str,
+    announcement: Option<Announcement>,
+    change: fn(&mut StatusResponse),
+) -> (String, JoinHandle<Vec<u8>>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let member = MemberId::from_bytes(id.as_bytes()).unwrap();
     let ballot = Ballot::new(7, member);
-    let response = StatusResponse {
+    let mut response = StatusResponse {
         header: Header {
             version,
             checksum: 0,
@@ -45,6 +55,7 @@ fn learn_port_of(
         max_ballot: Ballot::new(8, member),
         state: 2,
     };
+    change(&mut response);
     let answer = Message::StatusResponse(response).encode_announcing(announcement.as_ref()).unwrap();
     let served = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
@@ -129,6 +140,21 @@ fn the_sets_of_the_replicas_are_shown() {
             assert!(text.contains("takes requests without"), "{text}");
         }
     }
+}
+
+/// A replica that is still initializing may need the operator.
+#[test]
+fn a_newcomer_has_no_log_and_gets_no_reassurance() {
+    let directory = DirectoryId::from_bytes([0xD1; 16]).unwrap();
+    let word = Announcement::new(1, directory, Ipv4Addr::LOCALHOST, 20_000, 20_001);
+    let (port, _) = changed_learn_port(ProtocolVersion::V6, "alpha", Some(word), |status| {
+        (status.state, status.log.min_decree_in_log) = (4, Decree(i64::MAX.unsigned_abs()));
+    });
+    let words = ["status", "--timeout", "60", &port];
+    let output = Command::new(env!("CARGO_BIN_EXE_rsl")).args(words).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("without an identity yet") && text.contains(" none "), "{text}");
+    assert!(!text.contains("Nothing to do"), "{text}");
 }
 
 #[test]

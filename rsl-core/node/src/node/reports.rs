@@ -27,7 +27,7 @@ pub(super) struct Reports {
 
 /// A member of this release identifies itself within this time. Until then it looks like a legacy member.
 const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
-/// How long a refusal explains a member's silence. This replica asks such a member more often, and is refused each time.
+/// How long a refusal explains a member's silence. This replica repeats its question within that time, which renews the refusal.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 
 impl Reports {

@@ -31,7 +31,7 @@ pub(super) fn unready(cx: &Context<impl Consensus>, trouble: Trouble, now: Insta
     })
 }
 
-/// To the engine, a member that refuses this replica is silent. Its advice to start that member, or to vouch, would mislead.
+/// The refusal by a member that the engine waits for. The engine takes that member for silent, and would advise to start it or to vouch.
 fn refusal(cx: &Context<impl Consensus>, why: &Unready, now: Instant) -> Option<String> {
     let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })
     | Unready::NoMajority { silent }) = why
