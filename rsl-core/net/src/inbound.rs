@@ -266,6 +266,7 @@ impl PacketService {
         };
         let remote = inbound.connection.remote;
         self.inbound.addresses.remove(&remote);
+        self.ended.push(inbound.connection.id);
         // The socket closes in both directions, so answers that are not written yet are lost [WIRE-19] [WIRE-27].
         self.stats.answers_dropped += inbound.queue.clear().len() as u64;
         if matches!(reason, Closed::Packet(_)) {

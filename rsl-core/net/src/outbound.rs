@@ -186,6 +186,7 @@ impl PacketService {
         let mut is_call = false;
         // Without a connection, the attempt failed before there was a socket.
         if let Some(connection) = outbound.connection.take() {
+            self.ended.push(connection.id);
             if let Ok(token) = usize::try_from(connection.id.0) {
                 self.outbound.tokens.remove(&token);
             }

@@ -50,6 +50,9 @@ pub struct PacketService {
     pub(super) security: Security,
     pub(super) lanes: Offers,
     pub(super) agenda: Agenda,
+    /// The connections that have ended since the last turn, and those that the last turn reports.
+    pub(super) ended: Vec<ConnectionId>,
+    reported_ends: Vec<ConnectionId>,
     pub(super) stats: NetStats,
 }
 
@@ -94,6 +97,8 @@ impl PacketService {
             security: Security::new(Tls::process()),
             lanes: Offers::default(),
             agenda: Agenda::new(),
+            ended: Vec::new(),
+            reported_ends: Vec::new(),
             stats: NetStats::default(),
             settings,
         })
@@ -268,9 +273,19 @@ impl PacketService {
     pub fn turn(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.reception.begin_turn();
         self.end_refused(now, events);
-        if !self.begin_turn(now) {
-            return;
+        if self.begin_turn(now) {
+            self.serve_connections(now, events);
         }
+        self.reported_ends = std::mem::take(&mut self.ended);
+    }
+
+    /// The connections that have ended in the last turn, or between it and the turn before. No later event names them. A lane ends
+    /// with its connection, and its packets have the number of that connection.
+    pub fn take_ended(&mut self) -> Vec<ConnectionId> {
+        std::mem::take(&mut self.reported_ends)
+    }
+
+    fn serve_connections(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.read_outbound(now, events);
         self.read_inbound(now, events);
         self.exchange_lanes(now);

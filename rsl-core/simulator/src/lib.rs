@@ -25,6 +25,7 @@
 //! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
 //! | `misreport.rs` | a member that reports one wrong value |
 //! | `checker.rs`, `history.rs`, `written.rs` | the safety rules |
+//! | `tables.rs` | the check that a replica forgets what has ended |
 //! | `rng.rs`, `trace.rs`, `counts.rs` | random choices; the trace and its hash; event counters |
 //!
 //! # What is checked, and where
@@ -109,6 +110,7 @@ mod soundness;
 mod start;
 mod state_copy;
 mod swaps;
+mod tables;
 mod tools;
 mod trace;
 mod transfer;

@@ -209,6 +209,9 @@ impl World<'_> {
             {
                 process.announced.insert(arrival.from.node);
             }
+            self.process(arrival.to)
+                .into_iter()
+                .for_each(|process| _ = process.connections.insert(connection.0));
             self.arrive(arrival.to, NodeEvent::Packet(from, message, announcement.map(Box::new)));
         }
         Ok(())

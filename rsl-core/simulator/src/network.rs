@@ -51,6 +51,8 @@ struct Connection {
     is_greeted: bool,
     /// For each direction, when the last bytes sent will arrive. Later bytes must not overtake them.
     last: [Instant; 2],
+    /// Like `last`, for the duplicates that arrive out of order.
+    last_echo: [Instant; 2],
     decoders: [PacketDecoder; 2],
 }
 
@@ -74,6 +76,8 @@ pub(super) struct Network {
     outbound: BTreeMap<(End, usize), u64>,
     /// The runs whose connection to a node has broken, and that have not been told.
     broken: Vec<(End, usize)>,
+    /// The closed connections, with each of their ends and the time after which nothing more arrives there.
+    closed: Vec<(Instant, End, u64)>,
     opened: u64,
     healed: bool,
 }
@@ -96,6 +100,7 @@ impl Network {
             connections: BTreeMap::new(),
             outbound: BTreeMap::new(),
             broken: Vec::new(),
+            closed: Vec::new(),
             opened: 0,
             healed: false,
         }
@@ -204,6 +209,7 @@ impl Network {
             mute: false,
             is_greeted: false,
             last: [now; 2],
+            last_echo: [now; 2],
             decoders,
         };
         self.connections.insert(self.opened, connection);
@@ -275,6 +281,10 @@ impl Network {
         let bytes = if rng.chance(weather.damaged) { damage(rng, &bytes) } else { bytes };
         let copies = if rng.chance(weather.doubled) { 2 } else { 1 };
         let Some(connection) = self.connections.get_mut(&id) else { return deliveries };
+        for (at, _) in &deliveries {
+            let last = &mut connection.last_echo[usize::from(forward)];
+            *last = (*at).max(*last);
+        }
         let last = &mut connection.last[usize::from(forward)];
         for _ in 0..copies {
             let mut delay = weather.delay + rng.between(Duration::ZERO, weather.jitter);
@@ -355,7 +365,17 @@ impl Network {
         if !connection.closed && self.outbound.get(&link) == Some(&id) {
             self.broken.push(link);
         }
+        if !connection.closed {
+            let quiet_at = |way: usize| connection.last[way].max(connection.last_echo[way]);
+            self.closed
+                .extend([(quiet_at(0), connection.opener, id), (quiet_at(1), connection.acceptor, id)]);
+        }
         (connection.closed, connection.late) = (true, late);
+    }
+
+    /// Takes one end of a closed connection, and the time at which it notices that.
+    pub(super) fn take_closed(&mut self) -> Option<(Instant, End, u64)> {
+        self.closed.pop()
     }
 
     /// Takes one run, and the node to which its connection has broken, from those that have not been told yet.

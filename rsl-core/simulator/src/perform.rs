@@ -95,6 +95,7 @@ impl World<'_> {
         }
         let after = self.process(end).map_or(before, |process| process.core().role());
         self.check_leases()?;
+        self.check_tables(end)?;
         self.check_service(node)?;
         if before != after {
             self.interrupt(node);
@@ -129,6 +130,7 @@ impl World<'_> {
             now = clock.shows(std::mem::replace(&mut process.frozen_at, self.now));
             sockets.sort_by_key(|event| match event {
                 NodeEvent::Packet(from, ..) => from.connection.0.wrapping_mul(order),
+                NodeEvent::ConnectionEnded(connection) => connection.0.wrapping_mul(order),
                 _ => order,
             });
         }

@@ -103,6 +103,8 @@ pub(super) struct Process {
     pub(super) identity: Option<(Announcement, Message)>,
     /// The nodes whose answers carry an announcement.
     pub(super) announced: BTreeSet<usize>,
+    /// The connections on which a packet has arrived, until their end has.
+    pub(super) connections: BTreeSet<u64>,
     pub(super) last_send: BTreeMap<MemberId, Instant>,
     pub(super) transfers: BTreeMap<FetchId, Transfer>,
 
@@ -165,6 +167,7 @@ impl Process {
             peers: Vec::new(),
             identity: None,
             announced: BTreeSet::new(),
+            connections: BTreeSet::new(),
             last_send: BTreeMap::new(),
             transfers: BTreeMap::new(),
             work: None,

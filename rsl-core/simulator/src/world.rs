@@ -54,6 +54,8 @@ pub(super) enum Event {
     Retry(End, u64, Duration),
     /// A replica finds its connection to a node closed.
     Closed(End, usize),
+    /// A replica has read the last bytes of this closed connection.
+    ConnectionEnded(End, u64),
     Answer(End, QuestionId, Answer),
     /// A learn request reaches its server.
     Serve(End, FetchId),
@@ -311,6 +313,9 @@ impl<'a> World<'a> {
                 }
                 result => result?,
             }
+            while let Some((at, end, connection)) = self.network.take_closed() {
+                self.at(at, Event::ConnectionEnded(end, connection));
+            }
             while let Some((end, node)) = self.network.take_broken() {
                 self.arrive(end, NodeEvent::Reset(member(node)));
                 if self.process(end).is_some_and(|process| process.announced.contains(&node)) {
@@ -427,6 +432,10 @@ impl<'a> World<'a> {
             }
             Event::Closed(end, node) => {
                 self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(node))));
+                Ok(())
+            }
+            Event::ConnectionEnded(end, connection) => {
+                self.end_connection(end, connection);
                 Ok(())
             }
             Event::Answer(end, question, answer) => {

@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{NetEvent, NetSettings, PacketService};
-use crate::engine::{Destination, Direction, Origin};
+use crate::engine::{ConnectionId, Destination, Direction, Origin};
 use crate::types::{Ballot, Decree, Instant, MemberId, Node, ProtocolVersion};
 use crate::wire::{Header, Message, Vote, VoteContent, encode_packet};
 
@@ -51,6 +51,7 @@ struct Host {
     skew: Duration,
     messages: Vec<(Origin, Message)>,
     unreachable: Vec<MemberId>,
+    ended: Vec<ConnectionId>,
     /// The events of lanes on trunks.
     notified: Option<std::sync::mpsc::Receiver<mio::Token>>,
 }
@@ -68,6 +69,7 @@ impl Host {
             skew: Duration::from_secs(1),
             messages: Vec::new(),
             unreachable: Vec::new(),
+            ended: Vec::new(),
             notified: None,
         }
     }
@@ -94,6 +96,7 @@ impl Host {
         let mut events = Vec::new();
         self.net.turn(self.now(), &mut events);
         self.take(events);
+        self.ended.extend(self.net.take_ended());
     }
 
     fn flush(&mut self) {
@@ -105,7 +108,13 @@ impl Host {
     fn take(&mut self, events: Vec<NetEvent>) {
         for event in events {
             match event {
-                NetEvent::Message { from, message } => self.messages.push((from, message)),
+                NetEvent::Message { from, message } => {
+                    assert!(
+                        !self.ended.contains(&from.connection),
+                        "nothing follows the end of a connection"
+                    );
+                    self.messages.push((from, message));
+                }
                 NetEvent::Unreachable(member) => self.unreachable.push(member),
             }
         }

@@ -144,3 +144,21 @@ fn a_trunk_needs_an_offer() {
     assert_eq!(other.trunks.counts(), (1, 1));
     pair.send(1);
 }
+
+/// Both ends report a connection, after its last packet, whether that came over its socket or over a lane [V7-27].
+#[test]
+fn each_connection_is_reported_when_it_ends() {
+    let (one, other) = (Process::busy(), Process::with(0));
+    let mut pair = pair(139, [&one, &other], None);
+    for _ in 0..3 {
+        until_lanes(&mut pair, 1);
+        pair.send(1);
+        let (Origin { connection: inbound, .. }, _) = *pair.other.messages.last().unwrap();
+        let (Origin { connection: outbound, .. }, _) = *pair.host.messages.last().unwrap();
+        assert!(!pair.host.ended.contains(&outbound) && !pair.other.ended.contains(&inbound));
+        pair.host.net.redial(pair.host.now(), member(2), &mut Vec::new());
+        pair.until("the ends", |pair| {
+            pair.host.ended.contains(&outbound) && pair.other.ended.contains(&inbound)
+        });
+    }
+}

@@ -5,7 +5,7 @@ use std::net::SocketAddrV4;
 
 use super::context::Context;
 use super::{Action, Environment, NodeEvent, Order, ServiceStatus, Wish};
-use crate::engine::{Consensus, Effect, Event, PeerLink, Role, StopReason};
+use crate::engine::{ConnectionId, Consensus, Effect, Event, PeerLink, Role, StopReason};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::{Findings, Wanted};
 
@@ -71,6 +71,7 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
     fn trouble(&self, _: &Context<C>) -> Trouble { Trouble::default() }
     /// The features that a member announced last.
     fn features_of(&self, _: MemberId) -> Option<u64> { None }
+    fn known_connections(&self) -> Vec<ConnectionId> { Vec::new() }
     /// Whether a checkpoint may be copied from this peer.
     fn is_source(&self, _: MemberId) -> bool { true }
     /// Narrows the peers that may be asked for a state on disk. Returns the learn ports of further sources.

@@ -27,6 +27,8 @@ pub enum NodeEvent {
     IdentityStored(io::Result<()>),
     /// The result of [`Action::Look`]. `None` if the driver could not run the check.
     Looked(Option<Box<Sight>>),
+    /// Nothing more arrives on this packet connection. The driver reports that for every connection, after its last packet.
+    ConnectionEnded(ConnectionId),
     /// The connection to this member has ended. The packets that waited for it are dropped.
     Reset(MemberId),
     /// The address of this member was resolved, with this packet port.

@@ -16,7 +16,7 @@ use super::service::Service;
 use super::wishes::Wishes;
 use super::{Action, NodeEvent, Order, ServiceStatus, Wish, readiness};
 use crate::engine::{
-    Answer, Apply, Consensus, Effect, Event, FetchKind, PeerLink, Question, Role, StopReason,
+    Answer, Apply, ConnectionId, Consensus, Effect, Event, FetchKind, PeerLink, Question, Role, StopReason,
 };
 use crate::files::Schedule;
 use crate::format::{DirectoryRecord, Repair, Subject};
@@ -217,6 +217,7 @@ impl<C: Consensus> Duties<C> for Member {
                     self.service.forget_written_repairs();
                 }
             }
+            NodeEvent::ConnectionEnded(connection) => self.identity.machine.forget_connection(connection),
             NodeEvent::Reset(member) => self.links.ended(now, member),
             NodeEvent::IdentityStored(written) => {
                 let written = written.inspect_err(|error| cx.reports.tell_unwritten_identity(now, error));
@@ -372,6 +373,10 @@ impl<C: Consensus> Duties<C> for Member {
 
     fn features_of(&self, member: MemberId) -> Option<u64> {
         self.identity.features_of(member)
+    }
+
+    fn known_connections(&self) -> Vec<ConnectionId> {
+        self.identity.machine.connections().collect()
     }
 
     fn is_source(&self, member: MemberId) -> bool {

@@ -4,7 +4,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, readiness};
-use crate::engine::{Absence, Consensus, Event, PeerLink, Probe};
+use crate::engine::{Absence, ConnectionId, Consensus, Event, PeerLink, Probe};
 use crate::types::{Instant, MemberId, MemberSet, Node};
 use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
@@ -23,6 +23,11 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Whether answers may be waiting for a small file to be written.
     pub const fn holds_messages(&self) -> bool {
         self.cx.marks.are_unwritten()
+    }
+
+    /// For the simulator: the connections of which the node remembers something.
+    pub fn known_connections(&self) -> Vec<ConnectionId> {
+        self.duties.known_connections()
     }
 
     /// Whether a turn would read the sockets.

@@ -36,8 +36,6 @@ pub use wait::Wait;
 /// A wait is reported after this time, and again after each interval.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// The most callers to remember.
-const MAX_CALLERS: usize = 64;
 
 /// The answer of another member to an inquiry of this run.
 #[derive(Clone, Copy, Debug)]
@@ -87,7 +85,7 @@ struct Loss {
     asked: u64,
     /// Sound members count only with an answer to this inquiry or a later one.
     valid_from: u64,
-    /// When each replica last sent a message.
+    /// When each replica last sent a message. Non-members that find no place share the empty id, so that each call counts.
     callers: BTreeMap<MemberId, Instant>,
     /// The last Prepare in this configuration. Its candidate would repeat it only after seconds.
     prepare: Option<(Origin, Prepare)>,
@@ -305,11 +303,11 @@ impl Admission {
     pub(super) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
-            loss.callers.insert(header.member, cx.now);
+            let has_place = loss.callers.len() < cx.settings.limits.non_members
+                || loss.callers.contains_key(&header.member)
+                || cx.configuration.members.contains(header.member);
+            loss.callers.insert(if has_place { header.member } else { MemberId::EMPTY }, cx.now);
             loss.heard_of = loss.heard_of.max(header.configuration);
-            if loss.callers.len() > MAX_CALLERS {
-                loss.callers.pop_first();
-            }
         }
     }
 

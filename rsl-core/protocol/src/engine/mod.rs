@@ -181,6 +181,7 @@ mod lagging;
 mod leadership;
 mod learner;
 mod lease;
+mod limits;
 mod log_book;
 mod membership;
 mod outbox;
@@ -220,6 +221,7 @@ pub use identity::{Caller, IdentityAlert, Sender, SetIdentity, Step, View};
 pub use input::{
     Answer, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request, SaveOutcome,
 };
+pub use limits::Limits;
 pub use outbox::Outbox;
 pub use participation::{Absence, Probe, Unready};
 pub use prng::Prng;

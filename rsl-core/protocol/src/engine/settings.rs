@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::limits::Limits;
 use super::prng::Prng;
 use super::window::Window;
 use crate::types::{MemberId, ProtocolVersion};
@@ -82,6 +83,8 @@ pub struct Parameters {
     pub stores_state: bool,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,
+    /// The capacities of the tables. Only tests change them.
+    pub limits: Limits,
 }
 
 impl Parameters {
@@ -124,6 +127,7 @@ impl Parameters {
             saves_in_turn: false,
             stores_state: false,
             waits_for_all_founders: false,
+            limits: Limits::DEFAULT,
         }
     }
 

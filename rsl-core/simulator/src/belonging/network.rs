@@ -228,9 +228,13 @@ impl Driver<'_> {
     }
 
     pub(super) fn close(&mut self, connection: u64) {
-        let Some(Connection { opener, peer, .. }) = self.network.connections.remove(&connection) else {
+        let Some(Connection { opener, peer, acceptor, .. }) = self.network.connections.remove(&connection)
+        else {
             return;
         };
+        for end in [opener, acceptor] {
+            self.arrive(end, NodeEvent::ConnectionEnded(ConnectionId(connection)));
+        }
         if let Some(link) = self.link(opener, peer).filter(|link| link.connection == Some(connection)) {
             link.connection = None;
             let was_alive = link.has_announced;

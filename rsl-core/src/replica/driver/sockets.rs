@@ -42,6 +42,7 @@ impl Environment for Sockets<'_> {
         arrived.extend(
             self.net.take_moving().into_iter().map(|member| NodeEvent::Engine(Event::Traffic(member))),
         );
+        arrived.extend(self.net.take_ended().into_iter().map(NodeEvent::ConnectionEnded));
         arrived.extend(self.net.take_reset().into_iter().map(NodeEvent::Reset));
         self.members.check_addresses(now, self.net);
     }

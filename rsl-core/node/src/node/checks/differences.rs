@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use crate::engine::Limits;
 use crate::format::Subject;
 use crate::shared::{AgreedDigest, Comparison, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
@@ -12,8 +13,6 @@ use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that differs is not reported once it has been silent for this long. Members repeat their checksums more often.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
-/// The most processes to remember. Callers need not be members.
-const MAX_PEERS: usize = 64;
 
 /// The first and the last of some decrees.
 pub(crate) type Decrees = (Decree, Decree);
@@ -112,6 +111,17 @@ pub(crate) struct Differences {
 }
 
 impl Differences {
+    /// Makes room for a caller that need not be one of the `members`, because this replica may have missed a change.
+    pub(crate) fn make_room(&mut self, caller: MemberId, members: &MemberSet, limits: &Limits) {
+        let worth = |peer: &Peer| (peer.different.is_some(), peer.heard_at);
+        limits.make_room(&mut self.peers, caller, |other| members.contains(other), worth);
+    }
+
+    /// Forgets the replicas that are not among these members.
+    pub(crate) fn forget_others(&mut self, members: &MemberSet) {
+        self.peers.retain(|member, _| members.contains(*member));
+    }
+
     pub(crate) fn hear(
         &mut self,
         now: Instant,
@@ -121,7 +131,7 @@ impl Differences {
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
         // A member without checksums has stopped for a difference, and reports that itself.
-        if sample.is_empty() || self.peers.len() >= MAX_PEERS {
+        if sample.is_empty() {
             return;
         }
         let (same, different) = known.map_or((None, None), |known| (known.same, known.different));
@@ -226,8 +236,7 @@ mod tests {
         place.to_string().parse().unwrap()
     }
 
-    /// What member 0 of `count` concludes after `waited`. The first members have executed `fifths`, and the others are silent.
-    fn judged(count: usize, fifths: &[u64], waited: Duration) -> Option<Difference> {
+    fn members(count: usize) -> MemberSet {
         let (ip, host_name) = (Ipv4Addr::LOCALHOST, bytes::Bytes::new);
         let node = |place| Node {
             id: id(place),
@@ -237,13 +246,35 @@ mod tests {
             app_port: 0,
             host_name: host_name(),
         };
-        let nodes = (0..count).map(node).collect();
-        let (mut differences, now) = (Differences::default(), Instant(0));
+        MemberSet { nodes: (0..count).map(node).collect(), ..MemberSet::default() }
+    }
+
+    /// What member 0 of `count` concludes after `waited`. The first members have executed `fifths`, and the others are silent.
+    fn judged(count: usize, fifths: &[u64], waited: Duration) -> Option<Difference> {
+        let (mut differences, now, members) = (Differences::default(), Instant(0), members(count));
         for (place, fifth) in fifths.iter().enumerate().skip(1) {
             differences.hear(now, id(place), 1, executed(*fifth).sample());
         }
         differences.compare(now, |decree| executed(fifths[0]).after(decree));
-        differences.judge(now + waited, id(0), &MemberSet { nodes, ..MemberSet::default() })
+        differences.judge(now + waited, id(0), &members)
+    }
+
+    /// Removed members that still call neither displace a member nor keep one out [V7-47].
+    #[test]
+    fn members_are_compared_however_many_others_have_called() {
+        let (mut differences, members) = (Differences::default(), members(3));
+        for (time, place) in (0..).zip([1].into_iter().chain(10..300).chain([2])) {
+            let sample = executed(if [2, 10].contains(&place) { 9 } else { 7 }).sample();
+            differences.make_room(id(place), &members, &Limits::DEFAULT);
+            differences.hear(Instant(time), id(place), 1, sample);
+            differences.compare(Instant(time), |decree| executed(7).after(decree));
+        }
+        assert_eq!(differences.judge(Instant(300), id(0), &members), Some(Difference::Theirs(id(2), FIFTH)));
+        assert_eq!(differences.peers.len(), 2 + Limits::DEFAULT.non_members);
+        assert!(differences.peers.contains_key(&id(299)), "the newest caller has a place");
+        assert_eq!(differences.of(id(10)), Some(FIFTH), "a known difference is dropped last");
+        differences.forget_others(&members);
+        assert_eq!(differences.peers.keys().collect::<Vec<_>>(), [&id(1), &id(2)]);
     }
 
     /// [V7-47]

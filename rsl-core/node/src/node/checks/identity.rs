@@ -80,7 +80,8 @@ impl IdentityState {
             u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
         files.set_identity(record.clone());
         IdentityState {
-            machine: SetIdentity::new(file.member, announcement, random()),
+            machine: SetIdentity::new(file.member, announcement, random())
+                .with_limits(settings.engine.limits),
             generations,
             record,
             files: Arc::clone(files),

@@ -212,6 +212,7 @@ impl Member {
         };
         sample.sort_unstable();
         sample.dedup();
+        differences.make_room(caller.member, &cx.members, &cx.settings.engine.limits);
         differences.hear(now, caller.member, caller.incarnation, sample);
         differences.compare(now, |decree| history.after(decree));
         let speaks_for_set =

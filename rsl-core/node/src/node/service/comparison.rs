@@ -45,6 +45,7 @@ impl Comparison {
         members: &MemberSet,
         reports: &Reports<'_>,
     ) {
+        self.answers.forget_others(members);
         for member in members.nodes.iter().map(|node| node.id) {
             let report = reports.get(&member).filter(|_| !applied.lacks_answers);
             let (incarnation, sample) =

@@ -18,7 +18,7 @@ use agreement::{Agreement, Kind, Word};
 pub use strangers::{Caller, IdentityAlert};
 use strangers::{Expected, Strangers};
 
-use super::{Direction, Founding, Origin, PeerLink, Role};
+use super::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, ListHash, Message, Refusal, Standing, Statement};
 
@@ -110,6 +110,13 @@ impl SetIdentity {
             storing: false,
             store_after: Instant::default(),
         }
+    }
+
+    /// Replaces the default limits.
+    #[must_use]
+    pub const fn with_limits(mut self, limits: Limits) -> SetIdentity {
+        self.strangers.limits = limits;
+        self
     }
 
     /// What this replica announces to the others.
@@ -246,6 +253,16 @@ impl SetIdentity {
         self.strangers.has_heard(from.connection)
     }
 
+    /// Forgets what was stated on a connection. The driver calls this for each connection, after its last message.
+    pub fn forget_connection(&mut self, connection: ConnectionId) {
+        self.strangers.forget(connection);
+    }
+
+    /// The connections of which something is remembered.
+    pub fn connections(&self) -> impl Iterator<Item = ConnectionId> {
+        self.strangers.connections()
+    }
+
     /// The directory belongs to this set. The caller stores that before the first record.
     pub fn adopt(&mut self, now: Instant, set: SetId) {
         self.unstored = None;
@@ -267,7 +284,7 @@ impl SetIdentity {
         self.ports = others.clone().map(|node| (node.id, node.rsl_port)).collect();
         self.addresses = others.clone().map(|node| (node.id, node.ip)).collect();
         self.agreement.enter(others);
-        self.strangers.enter(|member| self.ports.contains_key(&member));
+        self.strangers.enter(self.ports.keys().copied().collect());
     }
 
     /// The member listens on another port than the configuration says, because its host name resolves to that

@@ -6,16 +6,12 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use crate::engine::{ConnectionId, Direction, Origin};
+use crate::engine::{ConnectionId, Direction, Limits, Origin};
 use crate::types::{DirectoryId, Instant, MemberId, SetId};
 use crate::wire::{Announcement, ListHash, Refusal, Standing};
 
-/// The most connections to remember. The oldest are dropped first.
-const MAX_CONNECTIONS: usize = 1024;
 /// The shortest time between two alerts about the same replica.
 const ALERT_PAUSE: Duration = Duration::from_secs(60);
-/// The most replicas whose last alert is remembered.
-const MAX_ALERTS: usize = 256;
 
 /// A condition that the operator has to correct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +135,10 @@ impl Caller {
         }
     }
 
+    fn identity(&self) -> Option<(MemberId, SetId)> {
+        Some((self.member, self.settled?))
+    }
+
     /// Whether it has stated other members for the same configuration. Versions 1 and 2 state no members.
     pub(super) fn contradicts(&self, own: Option<(u32, ListHash)>) -> bool {
         self.list.zip(own).is_some_and(|((number, list), (own_number, own_list))| {
@@ -159,8 +159,13 @@ pub(super) struct Expected {
 /// The filter between the network and the engine.
 #[derive(Debug, Default)]
 pub(super) struct Strangers {
-    /// The process on each connection; `None` if it announces nothing, like a legacy replica.
+    pub(super) limits: Limits,
+    /// The other members of the configuration.
+    peers: BTreeSet<MemberId>,
+    /// The process on each open connection; `None` if it announces nothing, like a legacy replica.
     connections: BTreeMap<ConnectionId, Option<Caller>>,
+    /// The last caller with the identity of a set whose connection has ended. Its silence does not show that the set has none.
+    former_caller: Option<(MemberId, SetId)>,
     /// The last process of each member, for connections without a status message.
     members: BTreeMap<MemberId, Option<Caller>>,
     /// The process that answers at the configured address of each member.
@@ -169,16 +174,27 @@ pub(super) struct Strangers {
     workers: BTreeMap<MemberId, SetId>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
-    /// When the last alert of each kind about each member appeared.
+    /// When the last alert of each kind about each replica appeared, while that delays the next one.
     alerted: BTreeMap<(MemberId, u8), Instant>,
 }
 
 impl Strangers {
     /// Another configuration: forgets the replicas that are not members of it.
-    pub(super) fn enter(&mut self, is_member: impl Fn(MemberId) -> bool) {
-        self.members.retain(|member, _| is_member(*member));
-        self.reached.retain(|member, _| is_member(*member));
-        self.workers.retain(|member, _| is_member(*member));
+    pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
+        self.members.retain(|member, _| peers.contains(member));
+        self.reached.retain(|member, _| peers.contains(member));
+        self.workers.retain(|member, _| peers.contains(member));
+        self.peers = peers;
+    }
+
+    /// Forgets a connection on which nothing more arrives.
+    pub(super) fn forget(&mut self, connection: ConnectionId) {
+        let caller = self.connections.remove(&connection).flatten();
+        self.former_caller = caller.as_ref().and_then(Caller::identity).or(self.former_caller);
+    }
+
+    pub(super) fn connections(&self) -> impl Iterator<Item = ConnectionId> {
+        self.connections.keys().copied()
     }
 
     /// Remembers the announcement of a status message or an invitation.
@@ -197,9 +213,6 @@ impl Strangers {
             others
                 .filter(|other| (other.member, other.incarnation) == (member, news.incarnation))
                 .for_each(|other| *other = news);
-        }
-        if self.connections.len() > MAX_CONNECTIONS {
-            self.connections.pop_first();
         }
         if address.is_none() {
             return;
@@ -232,7 +245,7 @@ impl Strangers {
     /// A caller that has the identity of a set, and that identity. Members come first.
     pub(super) fn with_identity(&self) -> Option<(MemberId, SetId)> {
         let mut callers = self.members.values().chain(self.connections.values()).flatten();
-        callers.find_map(|known| Some((known.member, known.settled?)))
+        callers.find_map(Caller::identity).or(self.former_caller)
     }
 
     /// Whether a status message has arrived on this connection.
@@ -327,10 +340,11 @@ impl Strangers {
             IdentityAlert::Elsewhere { .. } => 2,
             IdentityAlert::OtherMembers { .. } => 3,
         };
-        let last = self.alerted.get(&(member, kind));
-        let is_due = last.is_none_or(|last| now.since(*last) >= ALERT_PAUSE);
+        self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
+        let others = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
+        let has_room = self.peers.contains(&member) || others.count() < self.limits.non_members;
         // An anonymous question names nobody. The other messages of its sender do.
-        if is_due && !member.is_empty() && (last.is_some() || self.alerted.len() < MAX_ALERTS) {
+        if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);
         }

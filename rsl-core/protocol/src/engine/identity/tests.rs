@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::engine::{ConnectionId, Direction, Prng};
+use crate::engine::Prng;
 use crate::types::{Decree, DirectoryId, MemberSet, Node, Position, ProtocolVersion};
 use crate::wire::{Header, LogRange, StatusResponse};
 
@@ -446,4 +446,50 @@ fn a_copy_at_other_ports_is_not_the_member() {
     assert!(admits(&mut own, &later, None));
     own.moved(id(2), 4444);
     assert!(admits(&mut own, &query, Some(&copy)) && admits(&mut own, &prepare, None));
+}
+
+/// A member in a crash loop leaves nothing behind, and the oldest connection stays checked [V7-27].
+#[test]
+fn what_a_connection_has_stated_lasts_as_long_as_the_connection() {
+    let mut own = machine(1, settled(1), &[1, 2, 3]);
+    let mut greet = |from: &Origin, member, incarnation| {
+        let (message, word) = (
+            answer(member, 1, Ballot::EMPTY, Role::Secondary),
+            announcement(member, incarnation, settled(1)),
+        );
+        assert!(own.admits(Instant(0), FOLLOWS, from, &message, Some(&word)));
+    };
+    let healthy = origin(0, Direction::Outbound, 2);
+    greet(&healthy, 2, 0);
+    (1..3000).for_each(|run| greet(&origin(run, Direction::Outbound, 3), 3, run));
+    assert!(own.has_checked(&healthy));
+    (1..3000).for_each(|run| own.forget_connection(ConnectionId(run)));
+    assert_eq!(own.connections().collect::<Vec<_>>(), [healthy.connection]);
+}
+
+/// A directory without an identity must not give its set a new one because the caller that has one hangs up [V7-45].
+#[test]
+fn the_identity_of_a_caller_outlasts_its_connection() {
+    let mut own = machine(1, SetClaim::default(), &[1]);
+    own.set_adrift(true);
+    assert!(own.is_set_nameless());
+    let (from, query) = (origin(7, Direction::Inbound, 4), Message::StatusQuery(header(4, 2)));
+    own.admits(Instant(0), STARTS, &from, &query, Some(&announcement(4, 9, settled(1))));
+    own.forget_connection(from.connection);
+    assert_eq!((own.is_set_nameless(), own.doubts()), (false, Some((id(4), set(1)))));
+}
+
+/// Alerts about non-members are limited for a minute, and those about members are never held back [V7-27].
+#[test]
+fn many_strangers_silence_no_later_alert() {
+    let mut own = machine(1, settled(1), &[1, 2, 3]);
+    let mut alerts = |seconds, member| {
+        let (now, query) =
+            (Instant(0) + Duration::from_secs(seconds), Message::StatusQuery(header(member, 1)));
+        let word = announcement(2, 9, settled(2));
+        own.admits(now, FOLLOWS, &origin(7, Direction::Inbound, 2), &query, Some(&word));
+        own.take_alerts().len()
+    };
+    assert_eq!((10..1000).map(|member| alerts(0, member)).sum::<usize>(), Limits::DEFAULT.non_members);
+    assert_eq!([alerts(1, 2), alerts(59, 1000), alerts(60, 1000)], [1, 0, 1]);
 }

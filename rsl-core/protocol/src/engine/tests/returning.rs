@@ -278,6 +278,19 @@ fn a_founder_that_is_called_founds_no_other_set() {
     assert!(founder.engine.is_primary(), "the calls have ended");
 }
 
+/// The call counts although all places are taken by replicas that have long gone [HARD-395].
+#[test]
+fn a_founder_notices_a_call_after_many_others() {
+    let mut founder = replica(1, empty(&configuration([1])));
+    (100..300)
+        .for_each(|member| founder.receive(2, Message::StatusQuery(header(Position::default(), member))));
+    for _ in 0..LONG.as_secs() {
+        founder.receive(2, Message::StatusQuery(header(Position::default(), 2)));
+        founder.wait(SECOND);
+    }
+    assert_eq!(founder.engine.waits_for(), Some(Wait::OtherSet));
+}
+
 /// Founders that have heard of a later configuration found nothing, also after a restart and a long silence [HARD-395].
 #[test]
 fn a_later_configuration_is_not_forgotten() {
