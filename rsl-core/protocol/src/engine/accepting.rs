@@ -33,7 +33,7 @@ impl Engine {
         // answered [PROTO-80] [HARD-327].
         let mut unanswered: Option<Origin> = None;
         let mut accepted_any = false;
-        while let Some(CachedVote { from, at, vote }) = batch.pop_front() {
+        while let Some(CachedVote { from, at, vote, was_kept }) = batch.pop_front() {
             if let Some(origin) = unanswered.take_if(|origin| origin.connection != from.connection)
                 && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
             {
@@ -73,6 +73,12 @@ impl Engine {
                     .is_some_and(|origin| self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin))
                 {
                     self.stand_after_relinquish();
+                }
+                // The others serve only what their disks have. A replica that is quicker than those would never get this vote
+                // from them, and would always be one behind. The vote is dropped if fetching has not closed the gap.
+                if !was_kept {
+                    batch.push_front(CachedVote { from, at, vote, was_kept: true });
+                    self.acceptor.keep_cached_votes(batch);
                 }
                 return self.initialize();
             }

@@ -140,6 +140,10 @@ impl Acceptor {
         self.cache.take()
     }
 
+    pub(super) fn keep_cached_votes(&mut self, votes: VecDeque<CachedVote>) {
+        self.cache.put_back(votes);
+    }
+
     pub(super) fn reuse_cache(&mut self, emptied: VecDeque<CachedVote>) {
         self.cache.reuse(emptied);
     }

@@ -1,6 +1,7 @@
 //! The procedures that fetch votes and checkpoints, and that drop the log files which nobody needs.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
 
 use super::claims::{Claim, Subject};
 use super::context::Role;
@@ -11,6 +12,7 @@ use super::leadership::Reason;
 use super::learner::{Learned, Sequel, Source, Verdict};
 use super::recovered::CheckpointInfo;
 use super::report::Report;
+use super::window::Place;
 use crate::format::Record;
 use crate::types::{Decree, RareBranch};
 use crate::wire::StatusResponse;
@@ -65,6 +67,10 @@ impl Engine {
             Verdict::UpToDate { .. } if self.must_relearn() || self.leadership.awaits_application() => {}
             // The next round asks again.
             Verdict::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
+            Verdict::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
+                RareBranch::AwaitedDisks.reached();
+                self.leadership.hasten_round(&self.cx, waited);
+            }
             Verdict::UpToDate { .. } => {
                 self.leadership.set_timer(
                     &self.cx,
@@ -74,6 +80,16 @@ impl Engine {
                 self.consider_candidacy();
             }
         }
+    }
+
+    /// How long this replica has waited for the votes before its first cached one, if it should continue to wait. Those votes may
+    /// be in flight, so that no member can serve them before its disk has them. An election goes first [PROTO-79].
+    fn wait_for_votes_in_flight(&self) -> Option<Duration> {
+        let first = self.acceptor.cache().first()?;
+        let waited = self.cx.now.since(first.at);
+        let is_gap = first.vote.is_linked() && self.window.place_of(&self.cx, &first.vote) == Place::Later;
+        let is_led = !self.leadership.election_is_due(&self.cx) && !self.leadership.has_rival(&self.cx);
+        (is_gap && is_led && waited < self.cx.majority_timeout()).then_some(waited)
     }
 
     /// Copies a checkpoint that replaces the state of this replica [XFER-24].

@@ -29,6 +29,9 @@ pub(super) use timer::Reason;
 /// The pause before AttemptPromotion is tried again [HARD-332].
 const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
+/// The shortest pause before a status round that waits for the disks of the others.
+const SHORTEST_ROUND: Duration = Duration::from_millis(2);
+
 /// After a failure as primary, so many pauses is the longest wait for others that never fetch its entries.
 const MOST_PAUSES: u32 = 16;
 
@@ -203,6 +206,12 @@ impl Leadership {
         self.status_round_at = Some(cx.now + cx.settings.initialize_retry_interval);
     }
 
+    /// Begins the next status round after this pause, unless it is due earlier.
+    pub(super) fn hasten_round(&mut self, cx: &Context, pause: Duration) {
+        let at = cx.now + pause.max(SHORTEST_ROUND);
+        self.status_round_at = Some(self.status_round_at.map_or(at, |due| due.min(at)));
+    }
+
     pub(super) fn status_round_is_due(&self, cx: &Context) -> bool {
         is_due(self.status_round_at, cx.now)
     }
@@ -212,6 +221,11 @@ impl Leadership {
             known.header.ballot <= prepare.header.ballot || cx.now.since(*at) >= cx.election_delay
         });
         self.rival.get_or_insert_with(|| (*from, prepare.clone(), cx.now));
+    }
+
+    /// Whether a candidate has asked for a promise during the status round, and has not got it.
+    pub(super) fn has_rival(&self, cx: &Context) -> bool {
+        self.rival.as_ref().is_some_and(|(_, prepare, _)| prepare.header.ballot > cx.promised)
     }
 
     /// A Prepare that the status round has kept this replica from answering, if its candidate may still be waiting [V7-57].

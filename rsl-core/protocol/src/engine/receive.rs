@@ -203,7 +203,11 @@ impl Engine {
         self.leadership.heard_vote(&self.cx, vote.ballot());
         // An acceptor that keeps up takes all votes of this turn, so they need no limit.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
-        self.acceptor.cache_verified(&self.cx, CachedVote { from, at: self.cx.now, vote }, waits);
+        self.acceptor.cache_verified(
+            &self.cx,
+            CachedVote { from, at: self.cx.now, vote, was_kept: false },
+            waits,
+        );
     }
 
     /// Whether the message may reach its handler [PROTO-56]. `sets_ballot`: the message asks for a promise or a

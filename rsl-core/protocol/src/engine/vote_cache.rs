@@ -15,6 +15,8 @@ pub(super) struct CachedVote {
     pub(super) from: Origin,
     pub(super) at: Instant,
     pub(super) vote: Vote,
+    /// The vote has shown a gap in the log, and has been kept while the replica fetched the missing votes.
+    pub(super) was_kept: bool,
 }
 
 /// The votes in the order of arrival. An Initializing replica keeps them; otherwise every turn handles them all
@@ -34,6 +36,11 @@ impl VoteCache {
 
     pub(super) fn is_empty(&self) -> bool {
         self.votes.is_empty()
+    }
+
+    /// The oldest cached vote.
+    pub(super) fn first(&self) -> Option<&CachedVote> {
+        self.votes.front()
     }
 
     /// Decree of the oldest cached vote.
@@ -70,6 +77,13 @@ impl VoteCache {
     pub(super) fn take(&mut self) -> VecDeque<CachedVote> {
         self.len = 0;
         std::mem::take(&mut self.votes)
+    }
+
+    /// Takes back votes that cannot be accepted yet.
+    pub(super) fn put_back(&mut self, votes: VecDeque<CachedVote>) {
+        assert!(self.votes.is_empty(), "no vote arrives while a batch is handled");
+        self.len = votes.iter().map(|cached| cached.vote.encoded().len() as u64).sum();
+        self.votes = votes;
     }
 
     /// Takes back the room of the votes that were handled, unless it has grown large. That saves an allocation for each vote.

@@ -73,6 +73,8 @@ branches! {
     PrimaryClosed,
     /// A member does not stand for election, because others still hear a primary.
     StillLed,
+    /// A member that catches up waits until the others have written the votes in flight.
+    AwaitedDisks,
     /// A primary answers a read by its lease.
     LeaseRead,
     /// A forwarded request goes to the next primary.

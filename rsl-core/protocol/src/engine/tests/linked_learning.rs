@@ -1,8 +1,10 @@
 //! Learning from a log of linked votes that has taken another way than the learner's own [V7-18].
 
+use std::time::Duration;
+
 use super::harness::{TestReplica, at, ballot, header, status_response, vote};
 use crate::engine::window::Newest;
-use crate::engine::{Effect, Event};
+use crate::engine::{Effect, Event, FetchOutcome, Role};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Header, Link, LogRange, Message, Vote, VoteContent};
@@ -87,4 +89,43 @@ fn the_reproposal_of_a_passed_decree_is_learned() {
     assert_eq!(request.header().decree, Decree(6));
     replica.give(vec![Event::Fetched { fetch, records: vec![Record::Vote(again.clone())] }]);
     assert_eq!(replica.engine.cx.accepted.position(), again.position());
+}
+
+/// The others serve only what their disks have, and the votes in flight come to no member twice [PROTO-79].
+#[test]
+fn a_quick_member_waits_for_the_disks_of_the_others() {
+    let six = linked(at(6, 3, 2), &five(), 5);
+    let seven = linked(at(7, 3, 2), &six, 5);
+    let eight = linked(at(8, 3, 2), &seven, 5);
+    let mut replica = secondary(&[&six, &eight]);
+    let answer = |newest: &Vote, own: &Vote| status_response(newest.position(), own.position(), 2, 0);
+    replica.receive(2, answer(&six, &six));
+    assert_eq!((replica.engine.role(), replica.fetches.len()), (Role::Initializing, 0));
+    replica.sent_messages();
+    replica.wait(Duration::from_millis(30));
+    assert!(replica.sent_messages().iter().any(|message| message.contains("StatusQuery")));
+    replica.receive(2, answer(&seven, &six));
+    let (fetch, ..) = super::learner::fetch(&mut replica).expect("it fetches the missing vote");
+    let ended = Event::FetchEnded { fetch, outcome: FetchOutcome::VotesEnded { empty: false } };
+    let records = [&six, &seven].map(|vote| Record::Vote(vote.clone())).into();
+    replica.give(vec![Event::Fetched { fetch, records }, ended]);
+    replica.receive(2, answer(&seven, &seven));
+    assert_eq!(
+        (replica.engine.role(), replica.engine.status().accepted),
+        (Role::Secondary, eight.position())
+    );
+}
+
+/// The primary has died with the missing vote [PROTO-79].
+#[test]
+fn the_wait_for_a_missing_vote_ends() {
+    let six = linked(at(6, 3, 2), &five(), 5);
+    let eight = linked(at(8, 3, 2), &linked(at(7, 3, 2), &six, 5), 5);
+    let mut replica = secondary(&[&six, &eight]);
+    let stands = (0..100).any(|_| {
+        replica.wait(Duration::from_millis(500));
+        replica.receive(3, status_response(six.position(), six.position(), 3, 0));
+        replica.sent_messages().iter().any(|message| message.contains("Prepare"))
+    });
+    assert!(stands);
 }
