@@ -19,13 +19,18 @@ use super::rules::TooOld;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
-use crate::shared::{Agreement, MAX_DIGESTS, ServiceState};
+use crate::shared::{Agreement, MAX_DIGESTS, MIN_DIGEST_PAUSE, ServiceState};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS_PER_RELEASE: u32 = 128;
 
-/// A member skips digests rather than spend more than this fraction (1/n) of its time on them, as it would in a replay.
-const DIGEST_SHARE: u32 = 10;
+/// A digest that is due. Execution must not continue before [`Core::take_digest`] has had it.
+#[derive(Debug)]
+#[must_use]
+pub struct DueDigest {
+    decree: Decree,
+    since: Instant,
+}
 
 /// Why a member must end.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +141,7 @@ impl<A: Application> Core<A> {
         &self.recent
     }
 
-    /// Executes a decree that has requests.
+    /// Executes a decree that has requests, and takes the digest that it asks for.
     ///
     /// # Errors
     /// When the member must stop. The outcome of each request that was not released is then unknown.
@@ -146,6 +151,22 @@ impl<A: Application> Core<A> {
         host: &impl Host,
         callers: &mut impl Callers<A::Answer>,
     ) -> Result<(), Ended> {
+        if let Some(due) = self.apply_decree(vote, host, callers)? {
+            self.take_digest(due, host);
+        }
+        Ok(())
+    }
+
+    /// The part of [`execute`](Self::execute) before the digest. The simulator lets time pass between the two.
+    ///
+    /// # Errors
+    /// Like `execute`.
+    pub fn apply_decree(
+        &self,
+        vote: &Vote,
+        host: &impl Host,
+        callers: &mut impl Callers<A::Answer>,
+    ) -> Result<Option<DueDigest>, Ended> {
         let (service, decree) = (host.service(), vote.decree());
         let (mut repeats, mut count) = (Vec::new(), 0);
         let mut done = |done| {
@@ -180,11 +201,10 @@ impl<A: Application> Core<A> {
         drop(state);
         callers.release();
         callers.applied(decree);
-        head.check.into_iter().for_each(|is_demanded| self.take_digest(is_demanded, host, &service));
         if self.is_on_disk() && self.state.read().is_sync_due(host) {
             self.state.write().stored_position(host)?;
         }
-        Ok(())
+        Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
     }
 
     /// Passes a batch to the application. If a command fails, both the error and a note in the directory name it [V7-52].
@@ -259,20 +279,38 @@ impl<A: Application> Core<A> {
         state.answers.publish(applied);
     }
 
-    /// Takes a digest of the state if one is due. Execution waits meanwhile, but reads do not [V7-49].
-    fn take_digest(&self, is_demanded: bool, host: &impl Host, service: &ServiceState) {
-        let (begun, mut next_at, state) = (host.now(), self.digest_at.lock(), self.state.read());
+    /// Decides whether this member takes the digest that `decree` asks for, or leaves it out [V7-49].
+    fn due_digest(
+        &self,
+        decree: Decree,
+        is_demanded: bool,
+        now: Instant,
+        service: &ServiceState,
+    ) -> Option<DueDigest> {
+        let has_time = now >= *self.digest_at.lock();
+        let applied = &mut *service.applied.lock();
         // A replay takes only the newest digest that its log records, regardless of the cost.
-        let expected = service.applied.lock().agreement.expected.decree;
-        let is_due = state.decree > expected && (begun >= *next_at || is_demanded);
-        if !self.traits.has_digest || !(is_due || state.decree == expected) {
-            return;
+        let expected = applied.agreement.expected.decree;
+        let is_due = decree == expected || (decree > expected && (has_time || is_demanded));
+        if self.traits.has_digest && is_due {
+            applied.left_out = None;
+            return Some(DueDigest { decree, since: now });
         }
+        (applied.left_out, applied.ended_check) = (Some(decree), decree);
+        None
+    }
+
+    /// Takes a digest of the state. Execution waits meanwhile, but reads do not [V7-49].
+    pub fn take_digest(&self, due: DueDigest, host: &impl Host) {
+        let (service, state) = (host.service(), self.state.read());
         // A panic is caught, because otherwise the library's own request would crash every member.
         let digest = caught(|| state.application.digest());
-        let took = host.now().since(begun);
-        *next_at = begun + took * DIGEST_SHARE;
+        let ended = host.now();
+        let took = ended.since(due.since);
+        *self.digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
         let applied = &mut *service.applied.lock();
+        applied.ended_check = due.decree;
+        applied.digest_count += 1;
         (applied.digest_took, applied.lacks_digest) = (took, digest.is_err());
         match digest {
             Ok(digest) => {
@@ -331,7 +369,9 @@ impl<A: Application> Core<A> {
         self.publish(&mut state, &service, None);
         let mut applied = service.applied.lock();
         applied.restart(state.decree);
+        // The digests of the replaced state say nothing about this one.
         applied.digests.clear();
+        applied.left_out = Some(applied.checked_at);
         applied.agreement = Agreement::default();
         drop(applied);
         self.set_alarm(&mut state, host)

@@ -40,7 +40,7 @@ pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
 pub use keys::KEY_COST;
-pub use machine::{Core, Create, Ended};
+pub use machine::{Core, Create, DueDigest, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
 pub use proof::Objects;
 pub use recent::{AppliedDecree, Recent};

@@ -16,6 +16,9 @@ use crate::wire::Vote;
 /// The number of newest digests that a member keeps and reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
 
+/// After a digest, a member leaves further ones out for this many times as long as it took, unless they are demanded.
+pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
+
 /// What an application says about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traits {
@@ -56,9 +59,15 @@ pub(crate) struct Applied {
     pub(crate) of_decree: u64,
     /// The answers cannot be encoded, so there are no checksums of them.
     pub(crate) lacks_answers: bool,
-    /// The newest digests, and how long the last one took.
+    /// The newest digests.
     pub(crate) digests: VecDeque<(Decree, u64)>,
+    /// How often the application has been asked for a digest, and how long it took the last time.
+    pub(crate) digest_count: u64,
     pub(crate) digest_took: Duration,
+    /// The last decree whose request for a digest has ended: the digest is taken, has failed, or is left out.
+    pub(crate) ended_check: Decree,
+    /// The decree whose digest this member has left out, unless it has taken a later one. A digest in progress is not left out.
+    pub(crate) left_out: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
     /// The last decree that asked for a digest, and the last one that may have changed the state.

@@ -8,7 +8,7 @@ use super::Service;
 use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
-use crate::shared::{AgreedDigest, Applied};
+use crate::shared::{AgreedDigest, Applied, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
 
 /// A member that has had no primary for this long saves its first checkpoint without waiting for an agreed digest.
@@ -65,12 +65,12 @@ impl Service {
     }
 
     /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a later
-    /// digest, and a member that has skipped a digest to save time needs the next one to be confirmed.
+    /// digest. A member that has left a digest out needs another one to be confirmed, and asks for it once it has the time.
     pub(super) fn wanted_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Decree> {
         cx.state.service.reproduced(applied)?;
-        let is_left_out = applied.digests.back().is_none_or(|(at, _)| *at < applied.checked_at);
+        let left_out = applied.left_out.filter(|_| self.rest.has_lasted(MIN_DIGEST_PAUSE));
         let saved = cx.files.current_checkpoint().filter(|_| !cx.state.stored.is_on());
-        saved.max(applied.to_cover).max(is_left_out.then_some(applied.checked_at))
+        saved.max(applied.to_cover).max(left_out)
     }
 
     /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.

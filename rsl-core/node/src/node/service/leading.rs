@@ -9,13 +9,16 @@ use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::replicated::{Kind, Time};
-use crate::shared::{AgreedDigest, Cookie, Grouping};
+use crate::shared::{AgreedDigest, Cookie, Grouping, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::Announcement;
 
-/// The shortest pause between two digests. The pause grows so that digests take at most a hundredth of the time.
+/// The shortest pause between two requests for a digest.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
-const CHECK_SHARE: u32 = 100;
+/// The pause after a digest, in multiples of its duration, so that digests take a hundredth of the time.
+const ROUTINE_PAUSE: u32 = 100;
+/// The same while a restarted member waits for a digest. It exceeds the members' own pause, so that none of them leaves that digest out.
+const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 /// The pause before a version or an agreed digest is submitted again. The request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,8 +32,10 @@ pub(super) struct Leading {
     /// The agreed digest that the log lacks. Then the digest that was submitted last, and when it may be submitted again.
     unrecorded: Option<AgreedDigest>,
     submitted: (AgreedDigest, Instant),
-    /// The state has changed since the last digests.
-    is_unchecked: bool,
+    /// The members need another digest, and the last one is long enough ago.
+    is_check_due: bool,
+    /// While a request for a digest is under way: the decree of the request before it. Its duration decides when the next one is due.
+    checks_after: Option<Decree>,
     /// A member has restarted and loaded its state since the last digests.
     has_new_process: bool,
     check_at: Instant,
@@ -40,9 +45,8 @@ pub(super) struct Leading {
 }
 
 impl Leading {
-    pub(super) fn note_new_process(&mut self, now: Instant) {
+    pub(super) const fn note_new_process(&mut self) {
         (self.has_new_process, self.to_reproduce) = (true, None);
-        self.check_at = self.check_at.min(now + CHECK_PAUSE);
     }
 }
 
@@ -91,12 +95,16 @@ impl Service {
             .chain(self.wanted_digest(cx, &applied))
             .max()
             .filter(|at| *at >= applied.checked_at.max(Decree(1)));
-        let is_wanted = applied.is_unchecked || !is_reproduced || after.is_some();
         let leading = &mut self.leading;
-        leading.awaited_after = after;
+        let can_check = traits.has_digest && are_all_able;
+        leading.awaited_after = after.filter(|_| can_check);
         (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
         leading.higher_version = (to_reproduce.is_some() && is_reproduced).then_some(lowest);
-        leading.is_unchecked = traits.has_digest && are_all_able && (is_wanted || leading.has_new_process);
+        leading.checks_after.take_if(|before| *before != applied.ended_check);
+        let is_wanted = applied.is_unchecked || !is_reproduced || after.is_some() || leading.has_new_process;
+        let is_awaited = leading.has_new_process || self.is_unconfirmed;
+        let is_rested = self.rest.has_lasted(if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE });
+        leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
     }
 
     /// Submits the library's requests that are due. Runs in every turn, so that a new primary raises the version at once.
@@ -114,15 +122,25 @@ impl Service {
         {
             self.leading.submitted = (agreed, now + REPEAT_PAUSE);
         }
+        if !cx.state.admission.is_open() {
+            // The requests of an ended term may be lost.
+            (self.leading.checks_after, self.leading.demanded_after) = (None, None);
+            return;
+        }
         let is_demanded = self.leading.awaited_after > self.leading.demanded_after;
-        if self.leading.is_unchecked
-            && (is_demanded || now >= self.leading.check_at)
-            && self.submit_own(cx, Kind::Check { is_demanded }, None).is_ok()
-        {
-            let (leading, took) = (&mut self.leading, cx.state.service.applied.lock().digest_took);
-            (leading.is_unchecked, leading.has_new_process) = (false, false);
+        if is_demanded || (self.leading.is_check_due && now >= self.leading.check_at) {
+            self.submit_check(cx, now, is_demanded);
+        }
+    }
+
+    fn submit_check(&mut self, cx: &Context<impl Consensus>, now: Instant, is_demanded: bool) {
+        let before = cx.state.service.applied.lock().ended_check;
+        if self.submit_own(cx, Kind::Check { is_demanded }, None).is_ok() {
+            let leading = &mut self.leading;
+            (leading.is_check_due, leading.has_new_process) = (false, false);
+            leading.checks_after = Some(before);
             leading.demanded_after = leading.demanded_after.max(leading.awaited_after);
-            leading.check_at = now + CHECK_PAUSE.max(took * CHECK_SHARE);
+            leading.check_at = now + CHECK_PAUSE;
         }
     }
 

@@ -7,12 +7,14 @@
 //! | `comparison` | which members have other answers or another state |
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
 //! | `repairs` | an operator's orders: take another state, skip a command |
+//! | `rest` | the time since the last digest |
 //! | `time` | the clock of the majority |
 
 mod agreement;
 mod comparison;
 mod leading;
 mod repairs;
+mod rest;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +26,7 @@ use self::agreement::Confirmation;
 use self::comparison::Comparison;
 use self::leading::Leading;
 use self::repairs::Repairing;
+use self::rest::Rest;
 use self::time::Skew;
 use super::checks::{MAX_CHECKSUMS, REPEAT_INTERVAL};
 use super::context::Context;
@@ -96,7 +99,7 @@ struct Sent {
     /// The report contained the clock of a majority.
     has_majority: bool,
     has_failed_proof: bool,
-    /// The decree of the newest digest, and that of the checkpoint that needs one. A checkpoint waits for these reports.
+    /// The decree of the newest digest, and the one after which this member wants another. A checkpoint waits for these reports.
     digests: (Option<Decree>, Option<Decree>),
 }
 
@@ -119,6 +122,7 @@ pub(super) struct Service {
     is_unconfirmed: bool,
     /// When the set was last seen serving. Initially the time of the first check.
     served_at: Option<Instant>,
+    rest: Rest,
     leading: Leading,
     repairing: Repairing,
     skew: Skew,
@@ -138,6 +142,7 @@ impl Service {
             confirmation: Confirmation::default(),
             is_unconfirmed: false,
             served_at: None,
+            rest: Rest::default(),
             leading: Leading::default(),
             repairing: Repairing::new(started),
             skew: Skew::default(),
@@ -183,7 +188,7 @@ impl Service {
             .filter(|known| known.incarnation == report.incarnation);
         if is_peer && known.is_none_or(|known| known.sent_at <= report.sent_at) {
             if known.is_none() {
-                self.leading.note_new_process(now);
+                self.leading.note_new_process();
             }
             self.heard.insert(member, Heard { at: now, report });
         }
@@ -208,8 +213,9 @@ impl Service {
             self.find_present(cx, peers, now, environment);
             self.watch_clocks(cx, peers, now);
             self.watch_releases(cx, peers);
-            self.watch_versions(cx, peers);
+            self.rest.update(&cx.state.service.applied.lock(), now);
             self.watch_confirmation(cx, peers, now);
+            self.watch_versions(cx, peers);
             self.note_failed_proofs(cx);
             restart = self.watch_repairs(cx, now, is_periodic);
             self.send_reports(cx, peers, now, is_periodic, actions);
@@ -255,8 +261,8 @@ impl Service {
             actions.push(Action::Send(Destination::Connection(connection), answer.into()));
         }
         let (applied, clock) = (cx.state.service.applied.lock(), self.clock);
-        let (decree, digests) =
-            (applied.answers.last(), (applied.digests.back().map(|(at, _)| *at), applied.to_cover));
+        let decree = applied.answers.last();
+        let digests = (applied.digests.back().map(|(at, _)| *at), self.wanted_digest(cx, &applied));
         drop(applied);
         let is_urgent =
             self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
