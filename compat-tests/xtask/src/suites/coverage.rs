@@ -1,6 +1,6 @@
 //! `cargo xtask coverage`: which lines of the deterministic core the simulator runs.
 //!
-//! The simulator is built with `-C instrument-coverage`; the seeds run as in every check, but fewer. Only lines that the
+//! The simulator is built with `-C instrument-coverage`; every profile runs as in the other checks, but with fewer seeds. Only lines that the
 //! compiler has made code of count; unit tests are not part of that program. A covered line was run, not checked.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,14 @@ use anyhow::{Context as _, Result, ensure};
 use crate::base::cargo::cargo;
 use crate::base::sources::root;
 
-/// What is looked at.
-const PARTS: [&str; 4] = ["engine", "storage", "format", "wire"];
+/// The parts that are measured, each with its folder below `rsl-core`.
+const PARTS: [(&str, &str); 5] = [
+    ("engine", "protocol/src/engine/"),
+    ("node", "node/src/"),
+    ("storage", "storage/src/"),
+    ("format", "protocol/src/format/"),
+    ("wire", "protocol/src/wire/"),
+];
 /// Installs what is needed.
 const INSTALL: &str = "rustup component add llvm-tools";
 
@@ -26,6 +32,15 @@ pub(crate) struct Args {
     /// Seeds of the profile `mixed`.
     #[arg(long, default_value_t = 100, value_name = "COUNT")]
     mixed: u64,
+    /// Seeds of the profile `swarm`.
+    #[arg(long, default_value_t = 1000, value_name = "COUNT")]
+    swarm: u64,
+    /// Seeds of the profile `belonging`.
+    #[arg(long, default_value_t = 500, value_name = "COUNT")]
+    belonging: u64,
+    /// Seeds of each of the profiles `pipelining`, `damage` and `minority`.
+    #[arg(long, default_value_t = 50, value_name = "COUNT")]
+    others: u64,
     /// Print every line that was not run.
     #[arg(long)]
     missed: bool,
@@ -43,7 +58,10 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if profiles.exists() {
         std::fs::remove_dir_all(&profiles)?;
     }
-    for (profile, seeds) in [("ci", args.ci), ("mixed", args.mixed)] {
+    let named =
+        [("ci", args.ci), ("mixed", args.mixed), ("swarm", args.swarm), ("belonging", args.belonging)];
+    let others = ["pipelining", "damage", "minority"].map(|profile| (profile, args.others));
+    for (profile, seeds) in named.into_iter().chain(others) {
         if seeds == 0 {
             continue;
         }
@@ -65,7 +83,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     print(&lines, args.missed)
 }
 
-/// The name of this platform, and where the toolchain keeps its LLVM tools.
+/// The name of this platform, and the folder with the LLVM tools: the toolchain's own, or Debian's of the same major version.
 fn toolchain() -> Result<(String, PathBuf)> {
     let rustc = |what: &[&str]| -> Result<String> {
         let output = Command::new("rustc").args(what).current_dir(root()).output().context("rustc")?;
@@ -75,9 +93,19 @@ fn toolchain() -> Result<(String, PathBuf)> {
     let version = rustc(&["-vV"])?;
     let host =
         version.lines().find_map(|line| line.strip_prefix("host: ")).context("rustc -vV names no host")?;
-    let tools = Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin");
-    let is_there = |name: &str| tools.join(format!("{name}{}", std::env::consts::EXE_SUFFIX)).exists();
-    ensure!(is_there("llvm-cov") && is_there("llvm-profdata"), "llvm-cov is missing: {INSTALL}");
+    let llvm = version.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
+    let llvm = llvm.context("rustc -vV names no version of LLVM")?;
+    let places = [
+        Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin"),
+        PathBuf::from(format!("/usr/lib/llvm-{llvm}/bin")),
+    ];
+    let has_tools = |place: &PathBuf| {
+        let is_there = |name: &str| place.join(format!("{name}{}", std::env::consts::EXE_SUFFIX)).exists();
+        is_there("llvm-cov") && is_there("llvm-profdata")
+    };
+    let tools = places.into_iter().find(has_tools);
+    let tools = tools
+        .with_context(|| format!("llvm-cov is missing: `{INSTALL}`, or `apt-get install llvm-{llvm}`"))?;
     Ok((host.to_owned(), tools))
 }
 
@@ -89,6 +117,7 @@ fn build(place: &Path, host: &str) -> Result<PathBuf> {
     build.env("CARGO_TARGET_DIR", place).env("RUSTFLAGS", "-C instrument-coverage");
     // In one unit, or the linker drops what is never called, and its lines do not count as missed.
     build.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1");
+    build.env("CARGO_PROFILE_RELEASE_LTO", "off").env("CARGO_PROFILE_RELEASE_DEBUG", "false");
     ensure!(build.status()?.success(), "rsl-sim does not build");
     Ok(place.join(host).join("release").join(format!("rsl-sim{}", std::env::consts::EXE_SUFFIX)))
 }
@@ -101,7 +130,7 @@ fn parse(report: &str, sources: &Path) -> Result<Lines> {
         if let Some(path) = line.strip_prefix("SF:") {
             let relative = Path::new(path).strip_prefix(sources).ok();
             let relative = relative.map(|path| path.to_string_lossy().replace('\\', "/"));
-            current = relative.filter(|path| PARTS.iter().any(|part| part_of(path) == *part));
+            current = relative.filter(|path| part_of(path).is_some());
         } else if let Some(counted) = line.strip_prefix("DA:")
             && let Some(path) = &current
         {
@@ -113,8 +142,8 @@ fn parse(report: &str, sources: &Path) -> Result<Lines> {
     Ok(lines)
 }
 
-fn part_of(path: &str) -> &str {
-    path.trim_start_matches("protocol/src/").split_once('/').map_or("", |(part, _)| part)
+fn part_of(path: &str) -> Option<&'static str> {
+    PARTS.iter().find(|(_, folder)| path.starts_with(folder)).map(|(part, _)| *part)
 }
 
 fn print(lines: &Lines, missed: bool) -> Result<()> {
@@ -123,7 +152,7 @@ fn print(lines: &Lines, missed: bool) -> Result<()> {
     for (path, counts) in lines {
         let run = counts.values().filter(|count| **count > 0).count();
         row(path, counts.len(), run);
-        let part = parts.entry(part_of(path)).or_default();
+        let part = parts.entry(part_of(path).unwrap_or_default()).or_default();
         *part = (part.0 + counts.len(), part.1 + run);
         if missed {
             let source = std::fs::read_to_string(root().join("rsl-core").join(path))?;
@@ -133,7 +162,7 @@ fn print(lines: &Lines, missed: bool) -> Result<()> {
             }
         }
     }
-    for part in PARTS {
+    for (part, _) in PARTS {
         ensure!(parts.contains_key(part), "no line of {part} was counted");
     }
     println!();
