@@ -8,8 +8,10 @@ use super::app::App;
 use super::checker::Violation;
 use super::machine::Call;
 use super::network::End;
+use super::plan::Durations;
 use super::process::{CallbackTask, Process, Work};
 use super::world::{Check, Event, World};
+use rsl_core_node::replicated::Objects;
 use rsl_core_node::{Cookie, Due, NextVote, NodeEvent, Notification, Performed, Step};
 use rsl_core_protocol::engine::{Answer, Event as EngineEvent, Question, QuestionId, SaveOutcome};
 use rsl_core_protocol::types::{Decree, Instant};
@@ -56,15 +58,37 @@ impl World<'_> {
             };
             let (saves, executes) = (matches!(step, Step::Save(..)), matches!(step, Step::Execute { .. }));
             process.work = Some(Work::Step(step));
+            self.counts.saves_begun += u64::from(saves);
             let cost = match (saves || executes, slow) {
                 (true, true) => self.rng.millis(20, 1_000),
                 (true, false) if saves => self.rng.millis(0, 100),
                 (true, false) => self.rng.between(Duration::ZERO, Duration::from_millis(2)),
                 (false, _) => Duration::ZERO,
             };
+            let cost =
+                cost + self.delay_of_call() + if saves { self.pause_of_save() } else { Duration::ZERO };
             self.after(cost, Event::Worked(end));
             return Ok(());
         }
+    }
+
+    fn delay_of_call(&mut self) -> Duration {
+        if self.is_healed() { Duration::ZERO } else { self.plan.delay_of_call(&mut self.rng) }
+    }
+
+    /// How long the calls of a checkpoint stop execution. A proof needs the digest of the live state [V7-59].
+    fn pause_of_save(&mut self) -> Duration {
+        let (service, takes) = (self.plan.service, &self.plan.durations);
+        let longest = if service.stores_state {
+            takes.save
+        } else if service.saves_aside {
+            takes.digest
+        } else if service.objects == Objects::MayShare {
+            takes.digest + takes.save + takes.load + takes.digest
+        } else {
+            takes.digest + takes.save
+        };
+        self.rng.most_of(longest)
     }
 
     /// The tasks run in order, so a question waits for the notifications before it.
@@ -78,12 +102,32 @@ impl World<'_> {
                     process.callbacks.push_front(waiting);
                     let Some((due, reached)) = process.state.order.lock().take_due() else { break };
                     process.machine.executor().deliver(due);
-                    process.state.order.lock().delivered(reached);
+                    let takes = self.delay_of_call();
+                    let Some(process) = self.process(end) else { break };
+                    if takes.is_zero() {
+                        process.state.order.lock().delivered(reached);
+                    } else {
+                        process.callbacks.push_front(CallbackTask::Busy);
+                        self.after(takes, Event::Notified(end, reached));
+                    }
                     self.check_calls(end)?;
+                }
+                Some(CallbackTask::Busy) => {
+                    process.callbacks.push_front(CallbackTask::Busy);
+                    break;
                 }
             }
         }
         Ok(())
+    }
+
+    /// The application returns from a slow notification.
+    pub(super) fn end_notifications(&mut self, end: End, last: u64) -> Check {
+        if let Some(process) = self.process(end) {
+            process.callbacks.pop_front();
+            process.state.order.lock().delivered(last);
+        }
+        self.work(end)
     }
 
     fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
@@ -95,7 +139,7 @@ impl World<'_> {
             }
             Question::AcceptMessage { .. } => Answer::Accept(conditions.gate_closed <= self.now),
         };
-        let pause = self.rng.millis(0, if self.is_healed() { 2 } else { 40 });
+        let pause = self.rng.millis(0, if self.is_healed() { 2 } else { 40 }) + self.delay_of_call();
         self.after(pause, Event::Answer(end, question, answer));
     }
 
@@ -106,6 +150,7 @@ impl World<'_> {
         }
         match self.process(end).and_then(|process| process.work.take()) {
             Some(Work::Step(step)) => self.perform_step(end, step)?,
+            Some(Work::Digest(held)) => self.end_digest(end, held)?,
             Some(Work::Copy(copy)) => self.continue_copy(end, copy)?,
             None => return Err(Violation::new("simulator", "a step ends that has not begun")),
         }
@@ -133,9 +178,10 @@ impl World<'_> {
         let Some(process) = self.process(end) else { return Ok(()) };
         let now = process.machine.now.get();
         let performed = process.machine.executor().perform(step, &*process.files, now);
-        if std::mem::take(&mut process.is_lent) {
-            process.state.order.lock().take_back(true);
+        if process.machine.is_digesting() {
+            return self.begin_digest(end);
         }
+        process.end_step();
         if let Performed::Snapshot(save) = performed {
             if process.snapshot.replace(save).is_some() {
                 return Err(Violation::new(
@@ -143,10 +189,32 @@ impl World<'_> {
                     format!("node {} writes two snapshots at once", end.node),
                 ));
             }
+            let Durations { save, load, digest, .. } = self.plan.durations;
             let takes = self.rng.any_scale(self.plan.settings.election_delay * 3);
+            let takes = takes.max(self.rng.most_of(save + load + digest));
             self.after(takes, Event::SavedAside(end));
         }
         self.check_calls(end)
+    }
+
+    /// The callers of a decree have their answers before its digest begins. The loop is told of the decree afterwards.
+    fn begin_digest(&mut self, end: End) -> Check {
+        self.counts.digests += 1;
+        let takes = self.rng.most_of(self.plan.durations.digest);
+        self.after(takes, Event::Worked(end));
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let is_later = |call: &Call| matches!(call, Call::Posted(EngineEvent::Executed { .. }, _));
+        let (held, calls) = process.machine.take_calls().into_iter().partition(is_later);
+        process.work = Some(Work::Digest(held));
+        self.check(end, calls)
+    }
+
+    pub(super) fn end_digest(&mut self, end: End, held: Vec<Call>) -> Check {
+        self.prepare_call(end.node);
+        let Some(process) = self.process(end) else { return Ok(()) };
+        process.machine.end_digest();
+        process.end_step();
+        self.check(end, held)
     }
 
     pub(super) fn saved_aside(&mut self, end: End) -> Check {
@@ -167,7 +235,12 @@ impl World<'_> {
     /// Checks the node's calls to its application, and delivers the resulting events to the loop.
     pub(super) fn check_calls(&mut self, end: End) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
-        for call in process.machine.take_calls() {
+        let calls = process.machine.take_calls();
+        self.check(end, calls)
+    }
+
+    fn check(&mut self, end: End, calls: Vec<Call>) -> Check {
+        for call in calls {
             self.checker.called(end.node, &call)?;
             match call {
                 Call::Loaded(_) => {}

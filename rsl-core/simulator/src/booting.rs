@@ -16,8 +16,19 @@ use rsl_core_protocol::types::Instant;
 const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 impl World<'_> {
+    /// Whether the start of this node still loads its state. The start itself is a single event, at the end of that time.
+    fn is_loading(&mut self, node: usize) -> bool {
+        if self.nodes[node].loaded_at.is_none() {
+            let at = self.now + self.rng.most_of(self.plan.durations.load + self.plan.durations.digest);
+            self.nodes[node].loaded_at = Some(at);
+            self.at(at, Event::Start(node));
+            return true;
+        }
+        self.nodes[node].loaded_at.take_if(|at| *at <= self.now).is_none()
+    }
+
     pub(super) fn start(&mut self, node: usize) -> Check {
-        if self.nodes[node].process.is_some() || self.absent.contains(&node) {
+        if self.nodes[node].process.is_some() || self.absent.contains(&node) || self.is_loading(node) {
             return Ok(());
         }
         self.count_deleted_files(node);
@@ -25,6 +36,7 @@ impl World<'_> {
         if self.awaits_call(node) && self.rng.chance(if healed { 950 } else { 700 }) {
             // Before the healing no retry is needed, because the healing starts every node that is down.
             if healed {
+                self.nodes[node].loaded_at = Some(self.now);
                 self.after(Duration::from_millis(500), Event::Start(node));
             }
             return Ok(());

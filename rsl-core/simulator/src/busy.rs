@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Fault, Plan, Profile, Weather};
+use super::plan::{Durations, Fault, Plan, Profile, Weather};
 use super::trace::Trace;
 use super::world::World;
 use rsl_core_protocol::types::RareBranch;
@@ -18,7 +18,7 @@ fn a_busy_primary_stays_in_office() {
             continue;
         }
         plan.weather = Weather::FAIR;
-        (plan.frail, plan.liar) = (Vec::new(), None);
+        (plan.frail, plan.liar, plan.durations) = (Vec::new(), None, Durations::default());
         // The delay must exceed a sync, as in any real set, because only punctual heartbeats keep the others from starting an election.
         plan.settings.election_delay = plan.settings.election_delay.max(Duration::from_secs(4));
         plan.settings.vote_max_outstanding_interval = Duration::from_secs(480);

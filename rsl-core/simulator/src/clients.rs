@@ -38,7 +38,10 @@ impl World<'_> {
     }
 
     pub(super) fn client(&mut self) -> Check {
-        if matches!(self.phase, Phase::Convergence { .. } | Phase::Examination(_) | Phase::Done) {
+        if matches!(
+            self.phase,
+            Phase::Convergence { .. } | Phase::Examination(_) | Phase::Quiet(_) | Phase::Done
+        ) {
             return Ok(());
         }
         self.read()?;

@@ -25,6 +25,10 @@ pub struct Counts {
     pub promotions: u64,
     /// Fetches of votes that returned data.
     pub learned: u64,
+    /// Digests that the primary has asked for and a member has taken.
+    pub digests: u64,
+    /// Saves of a checkpoint that have begun.
+    pub saves_begun: u64,
     /// Checkpoints saved.
     pub saved: u64,
     /// Checkpoints and states copied from another member.
@@ -84,7 +88,7 @@ pub struct Counts {
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 38] {
+    pub const fn named(&self) -> [(&'static str, u64); 40] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -97,6 +101,8 @@ impl Counts {
             ("aborted", self.aborted),
             ("promotions", self.promotions),
             ("learned", self.learned),
+            ("digests", self.digests),
+            ("saves_begun", self.saves_begun),
             ("saved", self.saved),
             ("copied", self.copied),
             ("reloads", self.reloads),

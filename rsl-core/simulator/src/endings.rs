@@ -72,11 +72,20 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Completes what the execution thread has begun.
+    fn finish_work(&mut self, end: End) -> Check {
+        loop {
+            match self.process(end).and_then(|process| process.work.take()) {
+                Some(Work::Step(step)) => self.perform_step(end, step)?,
+                Some(Work::Digest(held)) => self.end_digest(end, held)?,
+                Some(Work::Copy(_)) | None => return Ok(()),
+            }
+        }
+    }
+
     /// Runs the remaining execution steps, and delivers the last notifications.
     fn make_last_calls(&mut self, end: End) -> Check {
-        if let Some(Work::Step(step)) = self.process(end).and_then(|process| process.work.take()) {
-            self.perform_step(end, step)?;
-        }
+        self.finish_work(end)?;
         let Some(process) = self.process(end) else { return Ok(()) };
         let state = std::sync::Arc::clone(&process.state);
         state.order.lock().engine_gone(&state);
@@ -84,7 +93,7 @@ impl World<'_> {
         while !self.dies(end) {
             let due = state.order.lock().next(&state);
             match due {
-                Due::Step(step) => self.perform_step(end, step)?,
+                Due::Step(step) => self.perform_step(end, step).and_then(|()| self.finish_work(end))?,
                 Due::Notifications => {}
                 Due::CopyState | Due::Nothing => {
                     return Err(Violation::new("PROTO-168", format!("the end of node {} waits", end.node)));

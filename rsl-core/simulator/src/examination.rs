@@ -1,4 +1,4 @@
-//! The last phase: every healed member must be ready, report to the others, read, forward, and take over. Catching up is not enough.
+//! The examination: every healed member must be ready, report to the others, read, forward, and take over. Catching up is not enough.
 
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ impl World<'_> {
                 Task::Read => self.set_task(0, Task::EndRequests),
                 Task::EndRequests => self.set_task(0, Task::Forward),
                 Task::Forward => self.set_task(0, Task::TakeOver),
-                Task::TakeOver => self.phase = Phase::Done,
+                Task::TakeOver => self.begin_quiet(),
             }
             return Ok(());
         }
@@ -153,7 +153,9 @@ impl World<'_> {
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
         // The task is repeated, because a member that is saving cannot take over, and an election can abort a write.
-        let is_due = given_at.is_none_or(|at| self.now.since(at) > self.time_bound(0) / 3);
+        let interval =
+            if task == Task::TakeOver { self.plan.slowest_delay() * 3 } else { self.time_bound(0) / 3 };
+        let is_due = given_at.is_none_or(|at| self.now.since(at) > interval);
         if let Some(end) = self.end(node).filter(|_| is_due) {
             self.give_task(end, &mut examination)?;
         }

@@ -20,6 +20,7 @@
 //! | `member.rs` | the light replica that runs in a new set and in `belonging/` |
 //! | `wishes.rs`, `operator.rs` | changes of the members, by a list of wanted members or directly; `rsl vouch` |
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
+//! | `quiet.rs` | the end of a run: the library's own work under a light load, and in an idle set |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | the simulated disk, network and learn port |
 //! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
@@ -63,6 +64,7 @@
 //! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
 //! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |
 //! | liveness | all are healed | `World::examine`: each member is ready, reads, forwards, and takes over |
+//! | quiet | all are examined | `World::watch_quiet`: digests keep to their share of the time, and an idle set stops writing |
 //! | non-voting | a message leaves | `Checker::sent`: a non-voting member sends no Prepare, promise, vote or acknowledgement |
 //! | checked change | a primary accepts it | `World::submit_change`: a majority of the new voters runs |
 //! | new set | a tool has run | `World::make_new_set`: the set serves, with all that a directory had executed |
@@ -102,6 +104,7 @@ mod outage;
 mod perform;
 mod plan;
 mod process;
+mod quiet;
 mod releases;
 mod rng;
 mod service;

@@ -140,7 +140,7 @@ impl World<'_> {
                     return Err(self.stuck("the majority acknowledges no request", self.plan.patience()));
                 }
             }
-            Phase::Progress { .. } | Phase::Convergence { .. } | Phase::Examination(_)
+            Phase::Progress { .. } | Phase::Convergence { .. } | Phase::Examination(_) | Phase::Quiet(_)
                 if !self.must_serve() =>
             {
                 self.counts.beyond += 1;
@@ -149,6 +149,7 @@ impl World<'_> {
             Phase::Beyond { until } if self.now > until => self.phase = Phase::Done,
             Phase::Beyond { .. } => {}
             Phase::Examination(examination) => self.examine(examination)?,
+            Phase::Quiet(quiet) => self.watch_quiet(quiet)?,
             Phase::Progress { until, acknowledged } => {
                 if self.checker.acknowledged() >= acknowledged {
                     let until = self.now + self.plan.patience();

@@ -4,10 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::app::App;
 use super::plan::Plan;
 use super::service::{Build, Executed, Service, Store, digest_of_saved};
+use rsl_core_node::replicated::DueDigest;
 use rsl_core_node::{
     Admission, CallbackLock, Checks, Cookie, Executor, Host, NodeState, Notification, Proof, Refused,
     Snapshot,
@@ -55,6 +57,10 @@ pub(super) struct Machine {
     pub(super) refused_loads: Cell<u32>,
     /// The decree of the checkpoint that the restart has chosen, or 0.
     pub(super) restored_from: Cell<Decree>,
+    /// The digest that the application is taking.
+    digest: RefCell<Option<DueDigest>>,
+    /// How long a digest takes while the process starts. No other thread runs yet, so such a digest only advances `now`.
+    pub(super) start_digest: Cell<Option<Duration>>,
     calls: RefCell<Vec<Call>>,
 }
 
@@ -83,6 +89,8 @@ impl Machine {
             refuses_saves: Cell::default(),
             refused_loads: Cell::default(),
             restored_from: Cell::default(),
+            digest: RefCell::default(),
+            start_digest: Cell::new(Some(Duration::ZERO)),
             calls: RefCell::default(),
         }
     }
@@ -100,6 +108,17 @@ impl Machine {
 
     pub(super) fn take_calls(&self) -> Vec<Call> {
         self.calls.take()
+    }
+
+    pub(super) fn is_digesting(&self) -> bool {
+        self.digest.borrow().is_some()
+    }
+
+    /// Ends the digest that the application is taking, if there is one.
+    pub(super) fn end_digest(&self) {
+        if let Some((service, due)) = self.service().zip(self.digest.take()) {
+            service.take_digest(due, self.now.get());
+        }
     }
 
     fn note(&self, call: Call) {
@@ -130,7 +149,13 @@ impl Machine {
     }
 
     fn execute_replicated(&self, service: &Service, vote: &Vote, mut cookies: Vec<Cookie>) -> bool {
-        let executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
+        let mut executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
+        assert!(!self.is_digesting(), "a digest ends before the next decree begins");
+        self.digest.replace(executed.due_digest.take());
+        if let Some(takes) = self.start_digest.get().filter(|_| self.is_digesting()) {
+            self.now.set(self.now.get() + takes);
+            self.end_digest();
+        }
         let unanswered = cookies.split_off(executed.outcomes.len());
         if let Some(error) = &executed.error {
             if unanswered.is_empty() {
@@ -238,7 +263,7 @@ impl Host for Machine {
     }
 
     fn is_running(&self) -> bool {
-        // Starting and stopping take no simulated time, so no caller can see them in progress.
+        // A start and a stop are single events, so no caller can see them in progress.
         true
     }
 

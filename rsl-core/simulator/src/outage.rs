@@ -161,7 +161,15 @@ impl World<'_> {
         };
         // Each copy can repeat these waits, because the restart after a copied checkpoint forgets which sources were silent.
         let silence = self.silent_sources.iter().map(cost).sum::<Duration>() * (1 + copies);
-        silence + plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default() + bytes + plan.copy_takes
+        // A member may load its state and each copy, and a checkpoint may stop its execution before an election and after it.
+        let calls =
+            (plan.durations.load + plan.durations.digest) * (1 + copies) + plan.durations.checkpoint() * 2;
+        silence
+            + calls
+            + plan.slowest_delay() * 10
+            + plan.service.lease.unwrap_or_default()
+            + bytes
+            + plan.copy_takes
     }
 
     pub(super) fn watch_outage(&mut self, mut outage: Outage) -> Check {

@@ -1,6 +1,7 @@
 //! What a seed determines: the cluster, its settings, the network's delays and losses, and the faults with their times.
 
 mod defaults;
+mod durations;
 mod fault;
 mod node;
 mod service;
@@ -16,6 +17,7 @@ use super::loss::losses;
 use super::rng::Rng;
 pub use defaults::Defaults;
 use defaults::is_recommended;
+pub(super) use durations::Durations;
 pub(super) use fault::{Fault, Stop};
 use fault::{errands, faults, harmful, lie};
 use node::NodePlan;
@@ -116,6 +118,7 @@ pub(super) struct Plan {
     pub(super) writes: u64,
     pub(super) long_requests: bool,
     pub(super) sync: Duration,
+    pub(super) durations: Durations,
     /// Turns continue while the log is written, as the contract of effects allows. Otherwise the loop waits for the write.
     pub(super) writes_aside: bool,
     /// How many bytes of a log are preallocated with zeroes at a time. It is 0 in a cluster with legacy replicas [DEC-20].
@@ -166,7 +169,8 @@ impl Plan {
                 .with_node()
                 .with_recommendation(is_recommended)
                 .with_defaults()
-                .with_mistakes();
+                .with_mistakes()
+                .with_durations();
         }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
@@ -256,6 +260,7 @@ impl Plan {
             writes: 1000,
             long_requests: rng.chance(400),
             sync: rng.pick(&[0, 1, 3, 10]) * Duration::from_millis(1),
+            durations: Durations::default(),
             writes_aside: rng.chance(300),
             zeroes_ahead,
             journal,
@@ -281,7 +286,8 @@ impl Plan {
         }
         .with_node()
         .with_recommendation(is_recommended);
-        let plan = if mixture.is_some() { plan.with_features() } else { plan }.with_defaults();
+        let plan =
+            if mixture.is_some() { plan.with_features() } else { plan }.with_defaults().with_durations();
         if pipelines { plan.with_long_tails() } else { plan }
     }
 
@@ -308,12 +314,13 @@ impl Plan {
 
     /// How long a healed cluster may take to acknowledge requests again. It then gets as long again to converge.
     pub(super) fn patience(&self) -> Duration {
+        let timeout = LIVENESS_TIMEOUT + self.durations.checkpoint() * 10;
         if self.models.contains(&true) {
             // A legacy candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
-            LIVENESS_TIMEOUT + self.slowest_delay() * 45
+            timeout + self.slowest_delay() * 45
         } else {
             // An election may need several long packets in a row.
-            LIVENESS_TIMEOUT + (self.copy_takes + self.long_packet_takes) * 10
+            timeout + (self.copy_takes + self.long_packet_takes) * 10
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::log::SimLog;
-use super::machine::Machine;
+use super::machine::{Call, Machine};
 use super::rng::Rng;
 use super::state_copy::StateCopy;
 use super::transfer::Transfer;
@@ -54,6 +54,8 @@ impl Clock {
 /// What the execution thread is doing.
 pub(super) enum Work {
     Step(Step),
+    /// The digest at the end of a decree. The loop gets these events of the decree when the digest is done.
+    Digest(Vec<Call>),
     Copy(StateCopy),
 }
 
@@ -61,6 +63,8 @@ pub(super) enum Work {
 pub(super) enum CallbackTask {
     /// Deliver the notifications up to this one.
     Notify(u64),
+    /// A notification is being delivered.
+    Busy,
     Ask(QuestionId, Question),
 }
 
@@ -137,6 +141,13 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// Ends a step of the execution. The loop gives it back if it has borrowed it.
+    pub(super) fn end_step(&mut self) {
+        if std::mem::take(&mut self.is_lent) {
+            self.state.order.lock().take_back(true);
+        }
+    }
+
     pub(super) fn new(
         node: ReplicaNode<Core>,
         machine: Machine,

@@ -47,6 +47,11 @@ impl Rng {
         self.between(Duration::from_millis(low), Duration::from_millis(high))
     }
 
+    /// A duration between half of `longest` and all of it.
+    pub(super) fn most_of(&mut self, longest: Duration) -> Duration {
+        self.between(longest / 2, longest)
+    }
+
     /// A duration up to `longest`. Each of 14 binary orders of magnitude is equally likely.
     pub(super) fn any_scale(&mut self, longest: Duration) -> Duration {
         let scale = longest / (1 << self.below(14));

@@ -199,6 +199,7 @@ impl Start<'_> {
         let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
         machine.refuses_saves.set(self.refuses_saves);
         machine.refused_loads.set(self.refused_loads);
+        machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));
         let before = (self.refused_loads > 0 && !self.has_suffered).then(|| self.needed_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
@@ -209,6 +210,7 @@ impl Start<'_> {
             self.check_untouched(&before)?;
         }
         machine.refused_loads.set(0);
+        machine.start_digest.set(None);
         let mut mailbox = Vec::new();
         for call in machine.take_calls() {
             checker.called(self.node, &call)?;

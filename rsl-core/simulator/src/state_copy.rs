@@ -26,6 +26,8 @@ pub(super) struct StateCopy {
     connections: Vec<Connection>,
     /// All that a source has sent.
     received: Option<Vec<u8>>,
+    /// The time that the load of the received state takes has passed.
+    is_loaded: bool,
     /// The position of a complete copy that waits for the log, and the time since which it waits. The simulator cannot keep the copy's file
     /// between two events, so it writes the file again.
     position: Option<(CopyPosition, Instant)>,
@@ -55,6 +57,7 @@ impl World<'_> {
     pub(super) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
         if copy.received.is_none() {
             self.look_at_attempts(end, &mut copy);
+            copy.is_loaded = false;
         }
         self.prepare_call(end.node);
         let (node, is_healed) = (end.node, self.is_healed());
@@ -66,6 +69,7 @@ impl World<'_> {
         if step == Some(CopyStep::Discard) {
             (copy.received, copy.position) = (None, None);
         }
+        let mut pause = POLL_INTERVAL;
         if let Some(bytes) = copy.received.take_if(|_| step != Some(CopyStep::Wait)) {
             let received = executor.receive_state(&mut &bytes[..], &Watch::default(), &process.files);
             copy.position = received.as_ref().ok().map(|(_, position)| (*position, self.now));
@@ -76,6 +80,9 @@ impl World<'_> {
                 copy.attempts.iter_mut().for_each(Attempts::give_up);
                 if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
                     copy.received = Some(bytes);
+                    return false;
+                } else if !std::mem::replace(&mut copy.is_loaded, true) {
+                    (copy.received, pause) = (Some(bytes), self.rng.most_of(self.plan.durations.load));
                     return false;
                 } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
                     known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
@@ -91,7 +98,7 @@ impl World<'_> {
         if let Some(process) = self.process(end) {
             process.work = Some(Work::Copy(copy));
         }
-        self.after(POLL_INTERVAL, Event::Worked(end));
+        self.after(pause, Event::Worked(end));
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use super::outage::Outage;
 use super::perform::FileTask;
 use super::plan::{Plan, member};
 use super::process::{DIRECTORY, Process};
+use super::quiet::Quiet;
 use super::rng::Rng;
 use super::service::{Build, Store};
 use super::slips::Slips;
@@ -45,6 +46,8 @@ pub(super) enum Event {
     Traffic(End, usize, Delivery),
     /// The execution thread has finished its step.
     Worked(End),
+    /// The callback thread has delivered the notifications up to this number.
+    Notified(End, u64),
     /// The save from a snapshot is done.
     SavedAside(End),
     FileTask(End, FileTask),
@@ -114,6 +117,8 @@ pub(super) struct Node {
     pub(super) last_stop: Option<StopReason>,
     pub(super) version: ProtocolVersion,
     pub(super) process: Option<Process>,
+    /// When the start under way will have loaded its state and replayed its log.
+    pub(super) loaded_at: Option<Instant>,
     pub(super) incarnation: u64,
     pub(super) conditions: Conditions,
     pub(super) standing: Standing,
@@ -160,6 +165,8 @@ pub(super) enum Phase {
     },
     /// Each member in turn has to show that it fully works.
     Examination(Examination),
+    /// The library's own work is counted.
+    Quiet(Quiet),
     /// The faults exceed the fault model, so the set need not serve. The run continues for a while, and the safety rules still hold.
     Beyond {
         until: Instant,
@@ -218,6 +225,7 @@ impl<'a> World<'a> {
             last_stop: None,
             version: *version,
             process: None,
+            loaded_at: None,
             incarnation: 0,
             conditions: Conditions::default(),
             standing: Standing::New,
@@ -353,9 +361,12 @@ impl<'a> World<'a> {
     /// The time at which the nodes selected by `counts` have finished their pending work, and all packets in flight have arrived.
     pub(super) fn calm_at(&self, counts: impl Fn(usize) -> bool) -> Instant {
         let is_pending = |event: &Event| match event {
-            Event::Flushed(end) | Event::Worked(end) | Event::SavedAside(end) | Event::Piece(end, ..) => {
-                counts(end.node) && self.end(end.node) == Some(*end)
-            }
+            Event::Flushed(end)
+            | Event::Worked(end)
+            | Event::Notified(end, _)
+            | Event::Answer(end, ..)
+            | Event::SavedAside(end)
+            | Event::Piece(end, ..) => counts(end.node) && self.end(end.node) == Some(*end),
             Event::Deliver(delivery) => !delivery.is_echo,
             _ => false,
         };
@@ -420,6 +431,7 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Worked(end) => self.worked(end),
+            Event::Notified(end, last) => self.end_notifications(end, last),
             Event::SavedAside(end) => self.saved_aside(end),
             Event::FileTask(end, task) => self.run_file_task(end, task),
             Event::Alarm(end, planned) => {

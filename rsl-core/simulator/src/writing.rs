@@ -78,7 +78,8 @@ impl World<'_> {
         lack.into_iter().for_each(|event| self.give(end, event));
         self.counts.logs += logs;
         let takes = if slow_for.is_zero() {
-            self.rng.between(self.plan.sync / 2, self.plan.sync * 2) + Duration::from_micros(10)
+            let usual = self.plan.sync_of(node);
+            self.rng.between(usual / 2, usual * 2) + Duration::from_micros(10)
         } else if self.rng.chance(200) {
             // The disk hangs.
             slow_for

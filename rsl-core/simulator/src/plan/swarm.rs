@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
-use super::{Defaults, Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
+use super::{Defaults, Durations, Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
 use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
 use crate::tools::Tool;
@@ -166,6 +166,7 @@ impl Plan {
             writes: rng.pick(&[1000, 1000, 100, 20]),
             long_requests: rng.chance(200),
             sync: Duration::from_millis(rng.pick(&[0, 1, 10, 50])),
+            durations: Durations::default(),
             writes_aside: rng.chance(500),
             zeroes_ahead: rng.pick(&[0, 0, 0, 4096, 8 * 4096]),
             journal: rng.chance(250).then(|| rng.pick(&[8, 64, 1024]) * 1024),

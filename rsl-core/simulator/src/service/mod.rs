@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Alarm, Callers, Clients, Core, Create, Done, Ended, Host, Rules, Snapshot, Time, load_head,
+    Alarm, Callers, Clients, Core, Create, Done, DueDigest, Ended, Host, Rules, Snapshot, Time, load_head,
 };
 use rsl_core_node::{Proof, ServiceState};
 use rsl_core_protocol::types::{Decree, Instant, SetId};
@@ -39,6 +39,8 @@ pub(crate) struct Executed {
     pub(crate) wants_checkpoint: bool,
     /// The application has failed, and the member must end.
     pub(crate) error: Option<Ended>,
+    /// The decree has asked for this digest.
+    pub(crate) due_digest: Option<DueDigest>,
     held: Vec<Done<Vec<u8>>>,
     /// What the application itself has seen: the number of commands, their time, and the version of the set.
     commands: u64,
@@ -154,16 +156,25 @@ impl Service {
     pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
         assert!(vote.request_count() > 0, "a decree without requests does not reach the application");
         let (mut executed, before) = (Executed::default(), self.core.state().application().data.app.count);
-        let error = self.core.execute(vote, &self.member(set, now), &mut executed).err();
+        let (due_digest, error) = match self.core.apply_decree(vote, &self.member(set, now), &mut executed) {
+            Ok(due) => (due, None),
+            Err(error) => (None, Some(error)),
+        };
         let state = self.core.state();
         let data = &state.application().data;
         Executed {
             error,
+            due_digest,
             commands: data.app.count - before,
             time: data.time,
             version: state.application().version,
             ..executed
         }
+    }
+
+    /// Ends a digest at the time `now`.
+    pub(crate) fn take_digest(&self, due: DueDigest, now: Instant) {
+        self.core.take_digest(due, &self.member(None, now));
     }
 
     pub(crate) fn stored_position(&self, now: Instant) -> io::Result<Option<StoredPosition>> {
