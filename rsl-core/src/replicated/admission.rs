@@ -21,9 +21,8 @@ impl<A: Replicable> Replicated<A> {
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let shared = self.0.replica.shared();
         let clocks = || (wall_time(), shared.clock.now());
-        let needs = (A::version_for(command), matches!(kind, Kind::Keyed(_)));
-        match self.0.machine.core.admit(needs, &shared.service, clocks) {
-            Ok(time) => encode(
+        match self.0.machine.core.admit((A::version_for(command), kind), &shared.service, clocks) {
+            Ok((kind, time)) => encode(
                 kind,
                 time,
                 command,

@@ -19,6 +19,22 @@ type Hash = [u64; 2];
 /// When a key expires, by the clock of the table.
 type Expiry = (u64, Hash);
 
+impl Key {
+    /// The key for a request whose time, `written`, may come from a slow clock. It counts as written at `latest`, the latest time that may
+    /// be right. The set has reached the time `of_set`.
+    ///
+    /// Every release measures a retention from the time of the set, which leaps forward when a majority of right clocks is back. So the
+    /// retention grows by what that time may lack.
+    pub(super) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
+        let start = of_set.min(latest).max(written);
+        Key {
+            retention: self.retention.saturating_add(latest.0.saturating_sub(start.0)),
+            turned_back: self.turned_back.saturating_add(start.0 - written.0),
+            ..self
+        }
+    }
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
     /// When each key expires, and the fingerprint of its command.

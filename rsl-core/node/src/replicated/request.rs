@@ -47,8 +47,8 @@ pub struct Key {
     pub retention: u64,
     /// The bytes that all keys may take with their answers.
     pub memory: u64,
-    /// By how many microseconds operators had set the set's time back, as far as the writer knew. Without this value, a request from before
-    /// such a reset would never expire.
+    /// By how many microseconds the clock of the table of keys was ahead of the request's time, as far as the writer knew. It is ahead
+    /// after an operator has set the time back, and while requests get the time of a slow clock. The age of the request depends on it.
     pub turned_back: u64,
 }
 

@@ -79,18 +79,18 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Checks that a command may enter the log. It `needs` a version of the set, and may have an idempotency key. Returns the time for its
-    /// request. `clocks` reads the wall clock, and the node's monotonic clock.
+    /// Checks that a command may enter the log. It `needs` a version of the set. Returns the kind and the time for its request.
+    /// `clocks` reads the wall clock, and the node's monotonic clock.
     ///
     /// # Errors
     /// When the command may not enter the log yet. The version never falls, so a command that passes is also valid in the log [V7-53].
     pub fn admit(
         &self,
-        (needs, has_key): (u32, bool),
+        (needs, kind): (u32, Kind),
         service: &ServiceState,
         clocks: impl FnOnce() -> (Time, Instant),
-    ) -> Result<Option<Time>, TooEarly> {
-        let version = self.version();
+    ) -> Result<(Kind, Option<Time>), TooEarly> {
+        let (version, has_key) = (self.version(), matches!(kind, Kind::Keyed(_)));
         if needs > version {
             return Err(TooEarly::Version {
                 version,
@@ -101,10 +101,14 @@ impl<A: Application> Core<A> {
             // The first key in the log enables keys for the set, and stops any member that cannot read them [V7-62].
             return Err(TooEarly::Keys { may_come: !service.lacks_keys.load(Ordering::Acquire) });
         } else if !self.keeps_time() && !has_key {
-            return Ok(None);
+            return Ok((kind, None));
         }
         let (own, now) = clocks();
-        service.time(own, now).map(Some).ok_or(TooEarly::Clocks)
+        let clock = service.clock.lock().ok_or(TooEarly::Clocks)?;
+        let time = clock.time_for_request(own, now);
+        let Kind::Keyed(key) = kind else { return Ok((kind, Some(time))) };
+        let key = key.written_at(time, clock.latest(time, now), service.applied.lock().time);
+        Ok((Kind::Keyed(key), Some(time)))
     }
 
     /// The key of a request that is about to be written.

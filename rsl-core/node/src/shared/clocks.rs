@@ -1,7 +1,8 @@
 //! The time that a majority of the members' clocks has reached.
 //!
 //! In every release, the time of a set is the latest time in its requests. So a wrong clock has to be filtered out where a request gets its
-//! time: no member writes a time that a majority has not reached [V7-51].
+//! time: no member writes a time that a majority has not reached [V7-51]. While a member is down, that time may come from a slow clock, so
+//! an idempotency key also needs the latest time that may be right [V7-62].
 
 use std::time::Duration;
 
@@ -10,6 +11,9 @@ use crate::types::Instant;
 
 /// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the other clocks' readings.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
+
+/// A right wall clock gains at most this fraction (1/n) on a monotonic clock that runs 10 % slow.
+const MAX_GAIN: u32 = 8;
 
 /// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +39,8 @@ impl Offset {
 pub(crate) struct MajorityClock {
     low: Option<Offset>,
     high: Option<Offset>,
+    /// See [`LatestClock`].
+    latest: Option<Offset>,
     /// The value comes from another member, because this replica has not heard a majority itself.
     pub(crate) is_hearsay: bool,
 }
@@ -45,12 +51,16 @@ impl MajorityClock {
         others.sort_unstable_by(|a, b| b.cmp(a));
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
         let (low, high) = (reached_by(quorum), reached_by(quorum.saturating_sub(own)));
-        (others.len() + own >= quorum).then_some(MajorityClock { low, high, is_hearsay: false })
+        (others.len() + own >= quorum).then_some(MajorityClock { low, high, latest: None, is_hearsay: false })
     }
 
     /// The majority's clock as another member has reported it.
     pub(crate) const fn told(clock: Offset) -> MajorityClock {
-        MajorityClock { low: Some(clock), high: Some(clock), is_hearsay: true }
+        MajorityClock { low: Some(clock), high: Some(clock), latest: None, is_hearsay: true }
+    }
+
+    pub(crate) const fn with_latest(self, latest: Option<Offset>) -> MajorityClock {
+        MajorityClock { latest, ..self }
     }
 
     /// The latest time that a majority has reached, if the local clock shows `own` at `now`.
@@ -62,6 +72,37 @@ impl MajorityClock {
     pub(crate) fn time_for_request(self, own: Time, now: Instant) -> Time {
         let reached = self.reached(own, now);
         if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
+    }
+
+    /// The latest time that may be right at `now`, when a request gets `time`.
+    pub(crate) fn latest(self, time: Time, now: Instant) -> Time {
+        let is_later =
+            |latest: &Time| Duration::from_micros(latest.0.saturating_sub(time.0)) > CLOCK_TOLERANCE;
+        self.latest.map(|latest| latest.shows(now)).filter(is_later).unwrap_or(time)
+    }
+}
+
+/// Finds the latest clock that may be right.
+///
+/// Two clocks that differ do not tell whether one is slow or the other is fast. The time on which a majority last agreed does, as far as
+/// the monotonic clock can be trusted.
+#[derive(Debug, Default)]
+pub(crate) struct LatestClock {
+    agreed: Option<(Offset, Instant)>,
+}
+
+impl LatestClock {
+    /// `clocks` has the known clocks, one for each voter.
+    pub(crate) fn among(&mut self, mut clocks: Vec<Offset>, quorum: usize, now: Instant) -> Option<Offset> {
+        clocks.sort_unstable();
+        // Every majority has a right clock.
+        let latest = *clocks.get(quorum - 1).or(clocks.last())?;
+        let earliest = clocks.iter().nth_back(quorum - 1);
+        if earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
+            self.agreed = Some((latest, now));
+        }
+        let Some((agreed, at)) = self.agreed else { return Some(latest) };
+        Some(latest.min(Offset(agreed.0 + (now.since(at) / MAX_GAIN).as_micros().cast_signed())))
     }
 }
 

@@ -29,7 +29,7 @@ pub use self::callbacks::{CallbackLock, Inside};
 pub use self::checksums::samples_differ;
 pub(crate) use self::checksums::{Checksums, Comparison, compare};
 pub use self::clocks::CLOCK_TOLERANCE;
-pub(crate) use self::clocks::{MajorityClock, Offset};
+pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};
 pub(crate) use self::history::History;
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};

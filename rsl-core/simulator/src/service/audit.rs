@@ -8,7 +8,7 @@ use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::build::needs;
-use super::population::KEYS;
+use super::population::{EPOCH, KEYS, LASTING_KEYS, YEAR};
 use super::{Executed, POISON};
 use crate::checker::Violation;
 
@@ -149,6 +149,20 @@ impl Audit {
             None => ((0..KEYS).filter_map(kept).count() as u64 >= key.memory / KEY_COST)
                 .then_some(Err(NoAnswer::KeysFull)),
         };
+        // Only an incident takes the time of the set into the future, and keys expire early then.
+        let is_ahead = |time: &Time| time.0 > EPOCH + YEAR / 2;
+        let was_used =
+            self.keys.range((key.hash[0], Position::default())..(key.hash[0], at)).next().is_some();
+        if key.hash[0] < LASTING_KEYS
+            && kept(key.hash[0]).is_none()
+            && (was_used || is_old)
+            && !self.times.values().map(|(time, _)| time).chain([&time]).any(is_ahead)
+        {
+            return Err(Violation::new(
+                "V7-62",
+                format!("{key:?} has expired at {at:?}, within its retention"),
+            ));
+        }
         match (due, done) {
             (None, Done::Applied(answer)) => {
                 self.keys.entry((key.hash[0], at)).or_insert((

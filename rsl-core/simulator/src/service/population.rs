@@ -21,8 +21,10 @@ use crate::rng::Rng;
 
 const CLIENTS: usize = 5;
 pub(super) const KEYS: u64 = 16;
+/// The first keys have a retention of a day, which outlasts every run.
+pub(super) const LASTING_KEYS: u64 = 3;
 /// The slowest wall clock at the beginning of a run, and the most that another clock is ahead of it, in microseconds.
-const EPOCH: u64 = 1_800_000_000_000_000;
+pub(super) const EPOCH: u64 = 1_800_000_000_000_000;
 const MAX_SKEW: u64 = 2_000_000;
 /// How far a wrong clock is off, in microseconds.
 pub(crate) const YEAR: u64 = 365 * 86_400_000_000;
@@ -155,7 +157,8 @@ impl Population {
     ) -> Result<Option<Option<Time>>, Violation> {
         match service
             .core
-            .admit((needs(payload), false), &service.shared, || (self.wall_time(node, now), local))
+            .admit((needs(payload), Kind::Command), &service.shared, || (self.wall_time(node, now), local))
+            .map(|(_, time)| time)
         {
             Ok(Some(time)) if time.0 > EPOCH + now.0 + MAX_AHEAD => Err(Violation::new(
                 "V7-51",
@@ -184,10 +187,11 @@ impl Population {
     fn choose_key(&mut self, at: Submission<'_>) -> Option<(Kind, Option<Time>)> {
         let (node, local) = at.member.filter(|_| self.rng.chance(300))?;
         let (core, shared) = (&at.service.core, &at.service.shared);
-        let time = core.admit((0, true), shared, || (self.wall_time(node, at.now), local)).ok()?;
-        let retention = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
+        let (hash, short) = (self.rng.below(KEYS), self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]));
+        let retention = if hash < LASTING_KEYS { YEAR / 365 } else { short };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
-        Some((Kind::Keyed(core.key([self.rng.below(KEYS), 0], retention, memory)), time))
+        let kind = Kind::Keyed(core.key([hash, 0], retention, memory));
+        core.admit((0, kind), shared, || (self.wall_time(node, at.now), local)).ok()
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.

@@ -7,7 +7,7 @@ use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::replicated::Time;
-use crate::shared::{MajorityClock, Offset};
+use crate::shared::{LatestClock, MajorityClock, Offset};
 use crate::types::Instant;
 
 /// A larger distance from the majority's clock is reported.
@@ -15,9 +15,11 @@ const MAX_SKEW: Duration = Duration::from_secs(2);
 /// A skew is reported only after it has lasted this long, because one delayed report looks like a skew too.
 const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 
-/// Since when the clock here, and the time of the set, are wrong.
+/// What the member remembers of the clocks.
 #[derive(Debug, Default)]
 pub(super) struct Skew {
+    latest: LatestClock,
+    /// Since when the clock here, and the time of the set, are wrong.
     of_clock: Option<Instant>,
     of_set: Option<Instant>,
 }
@@ -35,18 +37,18 @@ impl Service {
         // An earlier release reports no clock, so it counts as having this replica's clock.
         let is_as_own = |member| member == own || peers.links.is_earlier_release(member);
         let others = voters().filter(|member| !is_as_own(*member)).filter_map(|member| heard.get(&member));
-        let others = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
-        let found = MajorityClock::among(
-            others,
-            voters().filter(|member| is_as_own(*member)).count(),
-            voters().count() / 2 + 1,
-        );
+        let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
+        let (as_own, quorum) =
+            (voters().filter(|member| is_as_own(*member)).count(), voters().count() / 2 + 1);
+        let clocks = others.iter().copied().chain(std::iter::repeat_n(self.clock, as_own)).collect();
+        let latest = self.skew.latest.among(clocks, quorum, now);
+        let found = MajorityClock::among(others, as_own, quorum);
         // A secondary may reach only its primary, and then uses the majority's clock that the primary reports.
         let told =
             heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
-        *cx.state.service.clock.lock() = found
-            .or(told
-                .map(|heard| MajorityClock::told(Offset::of(Time(heard.report.majority_clock), heard.at))));
+        let told =
+            told.map(|heard| MajorityClock::told(Offset::of(Time(heard.report.majority_clock), heard.at)));
+        *cx.state.service.clock.lock() = found.or(told).map(|clock| clock.with_latest(latest));
 
         let (skew, ahead) = self.skew(cx, now).unwrap_or_default();
         if lasts(&mut self.skew.of_clock, skew.abs() > MAX_SKEW.as_secs_f64(), now) {
