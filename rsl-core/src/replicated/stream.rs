@@ -1,6 +1,7 @@
 //! The stream of applied commands.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use tokio::sync::watch;
@@ -8,6 +9,10 @@ use tokio::sync::watch;
 use super::request::decode;
 use super::{Position, Progress, ReadError, Replicable, Replicated};
 use crate::node::replicated::AppliedDecree;
+
+/// A stream decodes this many commands at once. The C ABI makes a new stream for each of its portions, so a long batch must not be
+/// decoded whole.
+const DECODED_AHEAD: usize = 128;
 
 /// A command that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +45,10 @@ pub enum StreamError {
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
-    /// Where to look next, and the rest of the decree before, which is `taken`.
+    /// Where to look next, and the commands before that which are decoded already. They come from the decree `taken`.
     next: Position,
     ready: VecDeque<Applied<A::Command>>,
-    taken: Option<AppliedDecree>,
+    taken: Option<Arc<AppliedDecree>>,
 }
 
 impl<A: Replicable> std::fmt::Debug for Stream<A> {
@@ -63,7 +68,11 @@ impl<A: Replicable> Stream<A> {
                 return Ok(applied);
             }
             let has_ended = self.progress.borrow_and_update().has_ended;
-            let found = self.replicated.0.machine.core.recent().find(self.next);
+            // The member may have dropped a decree that the stream has begun.
+            let found = match self.taken.as_ref().filter(|decree| self.next < decree.next_position()) {
+                Some(decree) => Ok(Some(Arc::clone(decree))),
+                None => self.replicated.0.machine.core.recent().find(self.next),
+            };
             match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
                 Some(entry) => self.take(entry),
                 None if has_ended => return Err(StreamError::Stopped),
@@ -87,12 +96,16 @@ impl<A: Replicable> Stream<A> {
         self.ready.front().map_or(self.next, |applied| applied.position)
     }
 
-    fn take(&mut self, decree: AppliedDecree) {
-        let time = decree.time().system();
+    fn take(&mut self, decree: Arc<AppliedDecree>) {
+        let (time, mut next) = (decree.time().system(), decree.next_position());
         for (position, command) in decree.commands(self.next) {
+            if self.ready.len() == DECODED_AHEAD {
+                next = position;
+                break;
+            }
             self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
-        (self.next, self.taken) = (decree.next_position(), Some(decree));
+        (self.next, self.taken) = (next, Some(decree));
     }
 }
 

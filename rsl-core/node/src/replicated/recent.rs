@@ -1,7 +1,7 @@
 //! Each member keeps its newest decrees in memory for the stream of applied commands, so that a slow reader blocks nobody.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rsl_core_protocol::types::Decree;
@@ -13,14 +13,19 @@ use super::{Kind, Position, Request, Time};
 /// The bytes that each decree counts against the limit, in addition to its own size.
 const OVERHEAD: usize = 512;
 
+/// A reader that begins inside a decree passes fewer requests than this before its first one.
+const MARK_INTERVAL: usize = 256;
+
 /// A decree as a stream sees it.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct AppliedDecree {
     vote: Vote,
     time: Time,
     /// The indexes of the repeated and the skipped requests, in ascending order.
     repeats: Vec<u32>,
-    answers: Arc<Encoded>,
+    answers: Encoded,
+    /// The bytes of the requests before each multiple of [`MARK_INTERVAL`]. The first reader that needs them adds them up.
+    marks: OnceLock<Vec<usize>>,
 }
 
 impl AppliedDecree {
@@ -43,10 +48,27 @@ impl AppliedDecree {
         Position::after(self.vote.decree())
     }
 
+    /// The requests with their indexes, from the last mark before `index` on.
+    fn requests_near(&self, index: usize) -> impl Iterator<Item = (u32, &[u8])> {
+        let find_marks = || {
+            let starts = self
+                .vote
+                .request_slices()
+                .scan(0, |len, request| Some(std::mem::replace(len, *len + request.len())));
+            starts.step_by(MARK_INTERVAL).collect()
+        };
+        let mark = index.min((self.vote.request_count() as usize).saturating_sub(1)) / MARK_INTERVAL;
+        let len = if mark == 0 { 0 } else { self.marks.get_or_init(find_marks)[mark] };
+        let count = mark * MARK_INTERVAL;
+        (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, len))
+    }
+
     /// The commands that the application got at `from` and later. An alarm has none.
     pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
-        (0..).zip(self.vote.request_slices().map(Request::read)).filter_map(move |(index, request)| {
-            let position = Position { decree: self.vote.decree(), index };
+        let first = if from.decree < self.vote.decree() { 0 } else { from.index as usize };
+        self.requests_near(first).filter_map(move |(index, request)| {
+            let (position, request) =
+                (Position { decree: self.vote.decree(), index }, Request::read(request));
             let command = request.kind.has_command().then_some(request.command);
             let is_seen = command.is_some() || matches!(request.kind, Kind::Alarm | Kind::ResetTime);
             let is_applied = is_seen && self.repeats.binary_search(&index).is_err();
@@ -57,7 +79,7 @@ impl AppliedDecree {
 
 #[derive(Debug)]
 struct Kept {
-    entries: VecDeque<AppliedDecree>,
+    entries: VecDeque<Arc<AppliedDecree>>,
     bytes: usize,
     /// Every command from this position on is in `entries`, or is not applied yet.
     oldest: Position,
@@ -85,10 +107,10 @@ impl Recent {
     }
 
     pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>, answers: Encoded) {
-        let entry = AppliedDecree { vote: vote.clone(), time, repeats, answers: Arc::new(answers) };
+        let entry = AppliedDecree { vote: vote.clone(), time, repeats, answers, marks: OnceLock::new() };
         let kept = &mut *self.kept.lock();
         kept.bytes += entry.size();
-        kept.entries.push_back(entry);
+        kept.entries.push_back(Arc::new(entry));
         while kept.bytes > self.limit
             && kept.entries.len() > 1
             && let Some(oldest) = kept.entries.pop_front()
@@ -99,7 +121,7 @@ impl Recent {
     }
 
     /// The first decree that may have a command at `from` or later. If `from` was dropped, the error is the oldest kept position.
-    pub fn find(&self, from: Position) -> Result<Option<AppliedDecree>, Position> {
+    pub fn find(&self, from: Position) -> Result<Option<Arc<AppliedDecree>>, Position> {
         let kept = self.kept.lock();
         if from < kept.oldest {
             return Err(kept.oldest);

@@ -308,7 +308,12 @@ impl Vote {
 
     /// The requests in order, without a reference count for each.
     pub fn request_slices(&self) -> impl Iterator<Item = &[u8]> {
-        let mut rest = &self.0.encoded[self.0.requests_at..];
+        self.request_slices_after(0, 0)
+    }
+
+    /// The same without the first `count` requests, which must have `len` bytes together. Skipping them takes no time.
+    pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0.encoded[self.0.requests_at + 4 * count + len..];
         std::iter::from_fn(move || {
             let (length, after) = rest.split_first_chunk::<4>()?;
             let request;
