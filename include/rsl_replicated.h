@@ -173,7 +173,7 @@ enum class Code {
     Failed = RSL_OUTCOME_FAILED,
     OtherCommand = RSL_OUTCOME_OTHER_COMMAND,
     KeysFull = RSL_OUTCOME_KEYS_FULL,
-    Cancelled = 100,              // The wait has ended by a Cancellation. The call itself continues.
+    Cancelled = RSL_OUTCOME_CANCELLED,  // The wait has ended by a Cancellation. A call with an effect continues.
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
     Reentrant = RSL_E_REENTRANT,  // A callback has made a call that could wait for that callback.
     Exception = RSL_E_CALLBACK,   // The function of a read has thrown, or a command of the stream cannot be decoded.
@@ -839,7 +839,14 @@ public:
     }
     bool is_done() const noexcept { return stage_.load(std::memory_order_acquire) == Stage::Done; }
     void abandon() noexcept {
-        if (stage_.exchange(Stage::Abandoned, std::memory_order_acq_rel) == Stage::Done) delete this;
+        // Nobody can take the result any more. The function of a read runs all the same.
+        const std::uint64_t needless = has_function ? 0 : wait;
+        if (stage_.exchange(Stage::Abandoned, std::memory_order_acq_rel) == Stage::Done) {
+            delete this;
+        } else if (needless != 0) {
+            // Only now, or the completion could wake a waiter that is being destroyed.
+            rsl_cancel_wait(needless);
+        }
     }
     void complete() noexcept {
         const Stage before = stage_.exchange(Stage::Done, std::memory_order_acq_rel);
@@ -867,11 +874,12 @@ public:
 
     std::optional<Result<T>> result;
     std::weak_ptr<const Log> log;
+    std::uint64_t wait = 0;     // For rsl_cancel_wait. Only the Call uses it.
+    bool has_function = false;  // The call is a read.
 
 private:
     // Sets the result of a call that has succeeded.
     virtual void succeed(const rsl_outcome& outcome) = 0;
-    virtual bool is_read() const noexcept { return false; }
 
     void settle(const rsl_outcome& outcome) {
         if (outcome.code != RSL_OUTCOME_OK) {
@@ -882,7 +890,7 @@ private:
             succeed(outcome);
         } catch (...) {
             // The call has succeeded, so only a read has had no effect.
-            result.emplace(Error(Code::Exception, thrown_text(), is_read(), std::current_exception()));
+            result.emplace(Error(Code::Exception, thrown_text(), has_function, std::current_exception()));
         }
     }
 
@@ -980,7 +988,7 @@ template <class State, class Read, class T = ReadResult<State, Read>> class Read
     using Value = ReadResult<State, Read>;
 
 public:
-    explicit Reading(Read read) : read_(std::move(read)) {}
+    explicit Reading(Read read) : read_(std::move(read)) { this->has_function = true; }
 
     static void RSL_CALL on_read(void* ctx, const void* state) noexcept {
         const Inside inside;
@@ -993,7 +1001,6 @@ public:
     }
 
 private:
-    bool is_read() const noexcept override { return true; }
     void succeed([[maybe_unused]] const rsl_outcome& outcome) override {
         if (thrown_) std::rethrow_exception(thrown_);
         if constexpr (std::is_same_v<T, Value>) {
@@ -1145,19 +1152,24 @@ public:
         });
     }
 
-    // The same call, whose wait ends at a cancellation. That does not take it back: a write may be applied, and the function of a read
-    // may still run.
+    // The same call, whose wait ends at a cancellation. A call that only waits or reads then frees its memory, though the function of a
+    // read may be running. Any other call continues: a write may be applied.
     Call with(const Cancellation& cancellation) {
         if (is_done()) return std::move(*this);
         Call relayed(new detail::Relayed<T>);
         relayed.pending_->log = pending_->log;
+        relayed.pending_->wait = pending_->wait;
+        relayed.pending_->has_function = pending_->has_function;
         auto finish = [open = std::make_shared<std::atomic<detail::Pending<T>*>>(relayed.pending_)](Result<T> outcome) {
             if (detail::Pending<T>* first = open->exchange(nullptr)) {
                 first->result.emplace(std::move(outcome));
                 first->complete();
             }
         };
-        const auto end = [finish] { finish(Error(Code::Cancelled, "the wait for the call was cancelled", false)); };
+        const auto end = [finish, wait = pending_->wait] {
+            finish(Error(Code::Cancelled, "the wait for the call was cancelled", false));
+            rsl_cancel_wait(wait);
+        };
         if (auto take_back = cancellation.add(end)) {
             then([finish, forget = std::move(take_back)](Result<T> outcome) {
                 forget();
@@ -1695,16 +1707,20 @@ public:
         return submit(command, RSL_WRITE_KEY, {}, timeout, key, retention);
     }
     // Like write_at_leader for each command, in this order and at less cost. It completes with their answers. They are no transaction:
-    // after Unknown any number of the first ones may be applied.
+    // after Unknown any number of the first ones may be applied. They are Invalid if they exceed both queue_limit and max_message_size.
     Call<detail::Answers<Answer>> write_many(const std::vector<Command>& commands) const {
         return begin<detail::Answers<Answer>, detail::answers_of<Answer>>([&](auto done, void* ctx) {
-            std::vector<std::string> spaces(commands.size());
+            std::uint64_t size = 0, limit = 0;
+            detail::check(rsl_replica_get_write_limit(handle(), &limit));
+            // The library refuses the commands up to the one that exceeds the limit, so the later ones need no memory.
+            std::vector<std::string> spaces(static_cast<std::size_t>(std::min<std::uint64_t>(commands.size(), limit / 64 + 1)));
             std::vector<rsl_slice> all;
             std::uint32_t version = 0;
             for (const Command& command : commands) {
                 const rsl_write one = detail::write_of<State>(command, spaces[all.size()]);
                 all.push_back({one.bytes, one.len});
                 version = std::max(version, one.required_version);
+                if ((size += one.len + 64) > limit) break;
             }
             return rsl_replica_write_many(handle(), all.data(), all.size(), version, done, ctx);
         });
@@ -1866,6 +1882,7 @@ private:
         pending->log = log_;
         try {
             detail::check(to_library(&detail::Pending<T>::on_done, pending));
+            pending->wait = rsl_last_wait();
         } catch (const Error& error) {
             pending->result.emplace(error);
             pending->complete();

@@ -8,7 +8,7 @@
  * - Any thread may call it, beside any other call. A callback that makes a call which could wait for it gets RSL_E_REENTRANT.
  * - A function with an rsl_done_fn does not block. If it returns RSL_OK, done is called exactly once, possibly before the function has
  *   returned, and otherwise never. Each replica has one thread for all its completions, so a completion must not wait for another
- *   one. A call cannot be cancelled: a caller that gives up ignores its completion.
+ *   one. A caller that gives up a read or a wait calls rsl_cancel_wait. Of any other call it ignores the completion.
  * - Strings are UTF-8 and end with a NUL.
  *
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */
@@ -70,6 +70,9 @@
 
 // The set has no room for another idempotency key until earlier ones end. Since ABI 1.16.
 #define RSL_OUTCOME_KEYS_FULL 15
+
+// rsl_cancel_wait has ended the wait. Since ABI 1.17.
+#define RSL_OUTCOME_CANCELLED 100
 
 // Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
 #define RSL_WRITE_ONCE 1
@@ -422,6 +425,11 @@ rsl_status RSL_CALL rsl_replica_write(const struct rsl_replica *replica,
                                       rsl_done_fn done,
                                       void *ctx);
 
+// Sets the most bytes that the commands of one rsl_replica_write_many may count, each with its length plus 64. A caller that encodes
+// commands can stop as soon as they count more, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+rsl_status RSL_CALL rsl_replica_get_write_limit(const struct rsl_replica *replica,
+                                                uint64_t *bytes);
+
 // Replicates commands in this order at less cost, and completes with their answers. Only a leader takes them, and there is no time
 // limit. They are no transaction: after RSL_OUTCOME_UNKNOWN any number of the first ones may be applied. required_version is the
 // highest that one of them needs. Since ABI 1.16.
@@ -484,6 +492,16 @@ rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *repli
                                                  const struct rsl_replica_progress *known,
                                                  rsl_done_fn done,
                                                  void *ctx);
+
+// The number for rsl_cancel_wait of the last call with an rsl_done_fn that this thread has begun. These calls have one:
+// rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. All others have an effect that cannot be
+// taken back, and give 0. Since ABI 1.17.
+uint64_t RSL_CALL rsl_last_wait(void);
+
+// Ends the wait with this number, and frees what it holds. Its done is still called once, with RSL_OUTCOME_CANCELLED unless another
+// outcome comes first. It never blocks or calls back. It ignores 0 and a wait that is over, even if its replica has been freed.
+// Since ABI 1.17.
+void RSL_CALL rsl_cancel_wait(uint64_t wait);
 
 // Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
 // the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.

@@ -3,7 +3,7 @@
 use std::ffi::c_void;
 use std::time::Duration;
 
-use rsl_core::replica::{Grouping, Refused, Replica};
+use rsl_core::replica::{Grouping, Replica};
 use rsl_core::types::Decree;
 
 use crate::callbacks::cookie_in;
@@ -78,11 +78,8 @@ pub unsafe extern "C" fn rsl_machine_forward(
     timeout_ms: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let mut copy = Vec::new();
-        copy.try_reserve_exact(below_4_gib(request)?.len()).map_err(|_| Refused::QueueFull)?;
-        copy.extend_from_slice(request);
-        let timeout = Duration::from_millis(u64::from(timeout_ms));
-        machine.machine.require(|replica| replica.forward(copy, cookie_in(cookie), timeout))?.map_err(Fail::from)
+        let (request, timeout) = (below_4_gib(request)?, Duration::from_millis(u64::from(timeout_ms)));
+        machine.machine.require(|replica| replica.forward_copy(request, cookie_in(cookie), timeout))?.map_err(Fail::from)
     })
 }
 

@@ -210,6 +210,50 @@ fn a_stop_in_a_completion_ends_all_calls_and_refuses_later_ones() {
     assert_eq!(counts(&seen), [0, 1]);
 }
 
+#[test]
+fn a_wait_ends_when_it_is_cancelled_and_a_write_has_no_number() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, USUAL).unwrap();
+    let late = rsl_position { decree: 1000, index: 0 };
+    let numbered = |call: &dyn Fn(*mut c_void) -> i32| (begin(|| (), call), rsl_last_wait());
+    // SAFETY: the handle lives until it is freed here, and the other pointers are valid.
+    unsafe {
+        let (kept, late_number) = numbered(&|ctx| rsl_replica_ended(replica, Some(done), ctx));
+        let (written, none) = numbered(&|ctx| write(replica, b"a", ctx));
+        rsl_cancel_wait(none);
+        assert_eq!((outcome(&written).0, none), (RSL_OUTCOME_OK, 0));
+        for (ended, number) in [
+            numbered(&|ctx| rsl_replica_ended(replica, Some(done), ctx)),
+            numbered(&|ctx| rsl_replica_leader_changed(replica, c"1".as_ptr(), Some(done), ctx)),
+            numbered(&|ctx| rsl_replica_next(replica, &raw const late, u32::MAX, Some(done), ctx)),
+        ] {
+            rsl_cancel_wait(number);
+            assert_eq!(outcome(&ended).0, RSL_OUTCOME_CANCELLED);
+            rsl_cancel_wait(number);
+        }
+        rsl_replica_free(replica);
+        rsl_cancel_wait(late_number);
+        assert_eq!(outcome(&kept).0, RSL_OUTCOME_OK);
+    }
+}
+
+/// Copies of the commands would take 64 GiB.
+#[test]
+fn many_commands_are_counted_before_they_are_copied() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, ("queue_limit", "200 MiB")).unwrap();
+    let (command, mut limit) = (vec![0_u8; 1 << 20], 0);
+    let all = vec![rsl_slice { bytes: command.as_ptr(), len: command.len() }; 1 << 16];
+    // SAFETY: the pointers are valid.
+    unsafe {
+        assert_eq!((rsl_replica_get_write_limit(replica, &raw mut limit), limit), (RSL_OK, 200 << 20));
+        let many = |ctx| rsl_replica_write_many(replica, all.as_ptr(), all.len(), 0, Some(done), ctx);
+        let (code, _, why) = outcome(&begin(|| (), many));
+        assert!(code == RSL_OUTCOME_INVALID && why.contains("queue_limit"), "{why}");
+        rsl_replica_free(replica);
+    }
+}
+
 /// The position after the last command lies in a decree that the member may drop at once.
 #[test]
 fn a_stream_continues_after_the_decrees_that_it_has_read() {

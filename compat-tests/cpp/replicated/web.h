@@ -37,7 +37,35 @@ inline Task write_on(loop::Executor on, const Replica& bank, std::thread::id& re
 }
 #endif
 
+// No call can succeed without a majority, so only a cancellation frees the function of one.
+inline void limits_and_cancelled_waits() {
+    rsl::Settings settings = founder(1, 3, "lonely");
+    settings.set("read_timeout", "1 h").set("queue_limit", "1000").set("max_message_size", "1 MiB");
+    const Replica bank = Replica::start(settings).value();
+    const auto held = std::make_shared<int>();
+    const auto function = [held](const Bank& state) { return state.total; };
+    const long own = held.use_count();
+    const rsl::Cancellation cancellation;
+    for (int round = 0; round < 2; ++round) {
+        auto read = bank.read(function).with(cancellation);
+        auto subscription = bank.subscribe({}, function).with(cancellation);
+        cancellation.cancel();
+        FAILS(Cancelled, "", read.result());
+        FAILS(Cancelled, "", subscription.result());
+        CHECK(soon([&] { return held.use_count() == own; }));
+    }
+
+    std::vector<rsl::Call<Total>> writes;
+    for (int write = 0; write < 16; ++write) writes.push_back(bank.write_with_key("key", 1h, add(1), 1h));
+    FAILS(Busy, "", writes.back().result());
+    // The last command would fail with another text if it were encoded.
+    std::vector<Order> many(20000, add(1));
+    many.push_back({Order::Unwritable, 0});
+    FAILS(Invalid, "queue_limit", bank.write_many(many));
+}
+
 inline void web() {
+    limits_and_cancelled_waits();
     rsl::TestSet<Bank> set(3, {{"key_memory", "512 B"}});
     const std::uint32_t leader = set.leader();
     const Replica &bank = set.member((leader + 1) % 3), &other = set.member((leader + 2) % 3);

@@ -33,7 +33,7 @@ const REPLICATED: &str = "\
  * - Any thread may call it, beside any other call. A callback that makes a call which could wait for it gets RSL_E_REENTRANT.
  * - A function with an rsl_done_fn does not block. If it returns RSL_OK, done is called exactly once, possibly before the function has
  *   returned, and otherwise never. Each replica has one thread for all its completions, so a completion must not wait for another
- *   one. A call cannot be cancelled: a caller that gives up ignores its completion.
+ *   one. A caller that gives up a read or a wait calls rsl_cancel_wait. Of any other call it ignores the completion.
  * - Strings are UTF-8 and end with a NUL.
  *
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */";
@@ -85,7 +85,7 @@ pub fn replicated_path() -> PathBuf {
 /// # Errors
 /// When the crate cannot be parsed.
 pub fn generate_replicated() -> Result<String> {
-    let files = "types callback replica calls watching administration test_set";
+    let files = "types callback replica calls watching waits administration test_set";
     let beginning = "\n#include \"rsl_c.h\"\n\n#pragma pack(push, 8)";
     header_of("rsl-ffi/src/replicated", files, "RSL_REPLICATED_C_H", REPLICATED, beginning)
 }

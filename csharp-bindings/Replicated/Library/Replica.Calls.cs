@@ -18,6 +18,17 @@ internal abstract partial class Replica
         }
     }
 
+    /// <summary>The most bytes that the commands of one call may count.</summary>
+    internal ulong WriteLimit
+    {
+        get
+        {
+            ulong bytes = 0;
+            Errors.Check(Use(handle => Native.rsl_replica_get_write_limit(handle, out bytes)));
+            return bytes;
+        }
+    }
+
     public unsafe IReadOnlyList<Member> Members =>
         Collect(new List<Member>(), static (handle, context) => Native.rsl_replica_get_members(handle, &TakeMember, context));
 

@@ -9,8 +9,11 @@ namespace Rsl;
 /// <summary>Writes, and the stream of applied commands.</summary>
 public static class ReplicatedExtensions
 {
-    /// <summary>A reader that has given up leaves a native call behind for this long.</summary>
+    /// <summary>A reader that gets no command asks again after this time, with a position that the member still keeps.</summary>
     private const uint PollMilliseconds = 5000;
+
+    /// <summary>What a command counts against the setting QueueLimit beyond its length.</summary>
+    private const ulong CommandOverhead = 64;
 
     /// <summary>
     /// Replicates a command, and returns its answer when it is on the disks of a majority and this member has applied it. It works at
@@ -58,7 +61,8 @@ public static class ReplicatedExtensions
 
     /// <summary>
     /// Replicates commands in this order at less cost, and returns their answers. Only a leader takes them. They are no transaction:
-    /// after <see cref="Failure.Unknown"/> any number of the first ones may be applied.
+    /// after <see cref="Failure.Unknown"/> any number of the first ones may be applied. They are <see cref="Failure.Invalid"/> if they
+    /// exceed both the settings QueueLimit and MaxMessageSize.
     /// </summary>
     /// <exception cref="ReplicatedException"><see cref="ReplicatedException.IsNotExecuted"/> says that none of them was applied.</exception>
     /// <exception cref="OperationCanceledException">The token has ended the wait. The commands may be applied all the same.</exception>
@@ -67,12 +71,23 @@ public static class ReplicatedExtensions
     {
         Binding<TCommand, TAnswer> binding = member.Replica.Typed<TCommand, TAnswer>();
         (ArrayBufferWriter<byte> all, ArrayBufferWriter<byte> one, List<int> lengths, uint version) = (new(), new(), [], 0);
+        if (member.Replica.Starting is Task start)
+        {
+            await start.WaitAsync(cancellationToken).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        }
+        cancellationToken.ThrowIfCancellationRequested();
+        ulong limit = member.Replica.WriteLimit;
         foreach (TCommand command in commands)
         {
             one.ResetWrittenCount();
             version = Math.Max(version, binding.Encode(command, one));
             all.Write(one.WrittenSpan);
             lengths.Add(one.WrittenCount);
+            // The library refuses these commands, so the later ones need no memory.
+            if ((ulong)all.WrittenCount + ((ulong)lengths.Count * CommandOverhead) > limit)
+            {
+                break;
+            }
         }
         byte[]?[] answers = await member.Replica.Ask(
             (handle, context) => WriteMany(handle, all.WrittenSpan, lengths, version, context), Answers, cancellationToken).ConfigureAwait(false);

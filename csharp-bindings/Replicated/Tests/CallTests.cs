@@ -88,6 +88,37 @@ static class CallTests
     }
 
     [Test]
+    static async Task ACancelledWaitLeavesTheLibrary()
+    {
+        await using var set = await TestSet.StartAsync<Sum>(1);
+        string leader = $"{await set.LeaderAsync()}";
+        WeakReference GiveUp(Func<CancellationToken, Task> wait)
+        {
+            using CancellationTokenSource cancel = new();
+            Task task = wait(cancel.Token);
+            cancel.Cancel();
+            Check(task.IsCanceled);
+            return new(task);
+        }
+        WeakReference[] tasks = [GiveUp(token => set[0].LeaderChangedAsync(leader, token)), GiveUp(set[0].EndedAsync)];
+        await Until(() =>
+        {
+            GC.Collect();
+            return !tasks.Any(task => task.IsAlive);
+        });
+    }
+
+    [Test]
+    static async Task EndlessCommandsAreRefusedAtTheLimit()
+    {
+        ReplicatedSettings settings = Log.Quiet();
+        (settings["QueueLimit"], settings["MaxMessageSize"]) = ("1 MiB", "1 MiB");
+        await using var set = await TestSet.StartAsync<Sum>(1, settings);
+        Contains("queue_limit", (await Fails(Failure.Invalid, () => set[0].WriteManyAsync(Enumerable.InfiniteSequence(1L, 1L)))).Message);
+        Equal(1, await set.WriteAsync(1));
+    }
+
+    [Test]
     static async Task AnswersReachTheirOwnWritesWhileOthersAreCancelled()
     {
         await using var set = await TestSet.StartAsync(1, () => new Function<long, long>(number => number));

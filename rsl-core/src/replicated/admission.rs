@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::budget::Share;
 use super::calls::before;
 use super::request::{encode, wall_time};
 use super::{Replicable, Replicated, WriteError};
@@ -17,6 +18,17 @@ const AT_LEADER: Duration = Duration::from_secs(3);
 const LOOKS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 impl<A: Replicable> Replicated<A> {
+    /// Counts the commands of a call against the limit of the queue. Every write begins with this, and keeps the result until it ends.
+    pub(super) fn share<'a>(
+        &self,
+        commands: impl IntoIterator<Item = &'a A::Command>,
+    ) -> Result<Share<'_>, WriteError> {
+        self.0.budget.take(commands).map_err(|error| match error {
+            WriteError::Busy => self.refusal(Refused::QueueFull),
+            error => error,
+        })
+    }
+
     /// The request for a command, or why that has to wait.
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let shared = self.0.replica.shared();

@@ -52,6 +52,7 @@ impl<A: Replicable> Replicated<A> {
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
         let (machine, begun, until) = (&self.0.machine, Instant::now(), timer::deadline(timeout));
+        let _share = self.share([command])?;
         let request = self.request(kind, command, Some(until)).await?;
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
         loop {

@@ -15,6 +15,7 @@ use crate::metrics::Health;
 use crate::node::replicated::{Key, Kind};
 use crate::replica::shared::Replicas;
 
+pub use super::budget::Budget;
 pub use super::named::Named;
 pub use crate::node::replicated::Objects;
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
@@ -131,10 +132,10 @@ pub async fn read<A: Replicable, R>(
     member.read_state(|state| (read(&state.application().0), state.next_position())).await
 }
 
-/// No longer command can be written.
+/// What the writes of a member may take. A binding asks it before it copies a command.
 #[must_use]
-pub fn longest_command<A: Replicable>(member: &Replicated<A>) -> u64 {
-    member.0.replica.shared().admission.longest_request()
+pub fn budget<A: Replicable>(member: &Replicated<A>) -> &Budget {
+    &member.0.budget
 }
 
 /// The health of this member alone. Waits at most a second.

@@ -11,6 +11,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
 
 use super::alarm::AlarmTimer;
+use super::budget::Budget;
 use super::calls::{Answer, before};
 use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
@@ -60,6 +61,7 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) replica: Replica,
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
+    pub(super) budget: Budget,
     pub(super) key_memory: u64,
     /// The members as last seen. A replica that restarts in place knows none until it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
@@ -197,7 +199,9 @@ impl<A: Replicable> Replicated<A> {
             let replica = Replica::start(setup, Arc::clone(&machine) as _)?;
             let reads = Reads::new(replica.clone(), read_timeout, helpers);
             let members = Mutex::new(replica.configuration().1);
-            let inner = Inner { replica, machine, reads, key_memory, members };
+            let run = replica.run();
+            let budget = Budget::new(run.config.queue_limit.as_bytes(), run.admission.longest_request());
+            let inner = Inner { replica, machine, reads, budget, key_memory, members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
             inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;
             if stops_host {
@@ -214,6 +218,7 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
+        let _share = self.share([command])?;
         let request = self.request(Kind::Command, command, None).await?;
         answer_of(self.submit(request, cookie_of)?.await)
     }
@@ -237,6 +242,7 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write), and those of the table.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
+        let _share = self.share([command])?;
         let mut request = self.request(Kind::Numbered(id), command, None).await?;
         let Inner { replica, machine, .. } = &*self.0;
         let command = Request::parse(&request).expect("it was just encoded").command;

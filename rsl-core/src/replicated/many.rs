@@ -12,7 +12,9 @@ impl<A: Replicable> Replicated<A> {
     ///
     /// # Errors
     /// If [`WriteError::is_not_executed`], none of the commands is. After [`WriteError::Unknown`] any number of the first ones may be.
+    /// The commands count against `queue_limit` together, and are [`WriteError::Invalid`] if they exceed both it and `max_message_size`.
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
+        let _share = self.share(commands)?;
         let mut requests = Vec::with_capacity(commands.len());
         for command in commands {
             requests.push(self.request(Kind::Command, command, None).await?);

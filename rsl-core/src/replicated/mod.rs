@@ -75,6 +75,7 @@ mod backups;
 mod batch;
 #[doc(hidden)]
 pub mod bindings;
+mod budget;
 mod calls;
 mod changes;
 mod codec;

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::application::{Answer, Command, Table, microseconds};
 use super::callback::{Inside, Opaque};
 use super::types::*;
+use super::waits::LAST_WAIT;
 use crate::fatal::c_text;
 use crate::guard::{Fail, panic_text};
 
@@ -141,6 +142,7 @@ impl Caller {
         call: impl FnOnce() -> F + Send + 'static,
         done: Done,
     ) -> Runnable {
+        LAST_WAIT.set(0);
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;

@@ -5,13 +5,14 @@ use std::io;
 use std::time::Duration;
 
 use rsl_core::replica::StopReason;
-use rsl_core::replicated::{Replicated, RequestId, WriteError, bindings};
+use rsl_core::replicated::{Replicated, RequestId, bindings};
 
 use super::application::{Command, Foreign, SHORT};
 use super::callback::{Inside, Opaque};
 use super::caller::{Done, Outcome};
 use super::rsl_replica;
 use super::types::*;
+use super::waits::{LAST_WAIT, Wait};
 use crate::codes::rsl_status;
 use crate::guard::{self, Fail};
 
@@ -28,6 +29,20 @@ impl rsl_replica {
         let (done, (member, caller)) = (Done::new(done, ctx)?, self.running(Inside::State)?);
         let call = call(member);
         caller.spawn(|| async move { call.await.into() }, done);
+        Ok(())
+    }
+
+    /// The same for a call without an effect, which can be cancelled.
+    pub(super) fn spawn_wait<F: Future<Output: Into<Outcome>> + Send + 'static>(
+        &self,
+        (done, ctx): (rsl_done_fn, *mut c_void),
+        call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
+    ) -> Result<(), Fail> {
+        let (done, (member, caller)) = (Done::new(done, ctx)?, self.running(Inside::State)?);
+        let wait = Wait::open();
+        let number = wait.number;
+        caller.spawn(move || wait.run(move || call(member)), done);
+        LAST_WAIT.set(number);
         Ok(())
     }
 }
@@ -58,22 +73,24 @@ pub unsafe extern "C" fn rsl_replica_write(
         let id = (write.flags & RSL_WRITE_ONCE != 0).then_some(RequestId { client: write.client, number: write.number });
         let (is_at_leader, required_version) = (write.flags & RSL_WRITE_AT_LEADER != 0, write.required_version);
         let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
-        // What is too large is not even copied. For a short command the question would cost more than the copy.
-        let fits = bytes.len() <= SHORT || bytes.len() as u64 <= bindings::longest_command(&member);
-        let command = fits.then(|| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
+        // What finds no room is not even copied. For a short command the question would cost more than the copy.
+        let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
+        let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
         if write.flags == RSL_WRITE_KEY {
             // SAFETY: as the caller promises.
             let key = unsafe { guard::items(write.key.bytes, write.key.len) }.map_err(|fail| fail.about("key"))?;
             let key = bindings::key(&member, key, Duration::from_millis(write.retention_ms));
             let call = move || async move {
-                let Some(command) = &command else { return too_large().into() };
-                async { bindings::write_with_key(&member, key?, command, timeout).await }.await.into()
+                match (&command, key) {
+                    (Ok(command), Ok(key)) => bindings::write_with_key(&member, key, command, timeout).await.into(),
+                    (_, key) => command.and(key).map(drop).into(),
+                }
             };
             caller.begin(call, done);
             return Ok(());
         }
         let call = move || async move {
-            let Some(command) = &command else { return too_large().into() };
+            let Ok(command) = &command else { return command.map(drop).into() };
             match (id, is_at_leader) {
                 (None, false) => member.write_anywhere(command, timeout).await,
                 (Some(id), false) => member.write_once_anywhere(id, command, timeout).await,
@@ -88,8 +105,20 @@ pub unsafe extern "C" fn rsl_replica_write(
     })
 }
 
-fn too_large() -> WriteError {
-    WriteError::Invalid(io::Error::other("it is too large"))
+/// Sets the most bytes that the commands of one rsl_replica_write_many may count, each with its length plus 64. A caller that encodes
+/// commands can stop as soon as they count more, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_get_write_limit(
+    replica: *const rsl_replica,
+    bytes: *mut u64,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), bytes = out(bytes)] {
+        bytes.set(bindings::budget(&replica.running(Inside::State)?.0).largest_call());
+        Ok(())
+    })
 }
 
 /// Replicates commands in this order at less cost, and completes with their answers. Only a leader takes them, and there is no time
@@ -109,16 +138,18 @@ pub unsafe extern "C" fn rsl_replica_write_many(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let (done, (member, caller)) = (Done::new(done, ctx)?, replica.running(Inside::State)?);
-        let longest = bindings::longest_command(&member);
         let copy = |command: &rsl_slice| {
             // SAFETY: as the caller promises.
-            let bytes = unsafe { guard::items(command.bytes, command.len) }?;
-            Ok((bytes.len() as u64 <= longest).then(|| Command { bytes: bytes.into(), required_version }))
+            let bytes = unsafe { guard::items(command.bytes, command.len) }.map_err(|fail| fail.about("commands"))?;
+            Ok(Command { bytes: bytes.into(), required_version })
         };
         // SAFETY: as the caller promises.
-        let commands = unsafe { guard::items(commands, count) }.and_then(|all| all.iter().map(copy).collect());
-        let commands: Option<Vec<Command>> = commands.map_err(|fail: Fail| fail.about("commands"))?;
-        caller.begin(async move || async { member.write_many(&commands.ok_or_else(too_large)?).await }.await.into(), done);
+        let commands = unsafe { guard::items(commands, count) }.map_err(|fail| fail.about("commands"))?;
+        let commands = match bindings::budget(&member).check(commands.iter().map(|command| command.len as u64)) {
+            Ok(()) => Ok(commands.iter().map(copy).collect::<Result<Vec<_>, Fail>>()?),
+            Err(refusal) => Err(refusal),
+        };
+        caller.begin(async move || async { member.write_many(&commands?).await }.await.into(), done);
         Ok(())
     })
 }
@@ -147,7 +178,7 @@ pub unsafe extern "C" fn rsl_replica_read(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
         let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
-        replica.spawn((done, ctx), async move |member| {
+        replica.spawn_wait((done, ctx), async move |member| {
             let (lent, position) = bindings::read(&member, |foreign| lend(read, context, foreign)).await?;
             lent.map(|()| position).map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))
         })
@@ -182,7 +213,7 @@ pub unsafe extern "C" fn rsl_replica_ready(
     done: rsl_done_fn,
     ctx: *mut c_void,
 ) -> rsl_status {
-    guard!(caught, [replica = borrow(replica)] { replica.spawn((done, ctx), async |member| member.ready().await) })
+    guard!(caught, [replica = borrow(replica)] { replica.spawn_wait((done, ctx), async |member| member.ready().await) })
 }
 
 /// Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and the reason if it cannot
@@ -197,7 +228,7 @@ pub unsafe extern "C" fn rsl_replica_ended(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
-        replica.spawn((done, ctx), async |member| {
+        replica.spawn_wait((done, ctx), async |member| {
             let why = match member.ended().await {
                 None | Some(StopReason::Unloaded) => return Ok(()),
                 Some(StopReason::ApplicationFailed(why)) => format!("the application has failed: {why}"),

@@ -9,6 +9,7 @@
 //! | `replica.rs` | a replica: its start, its end, and what it is asked |
 //! | `calls.rs` | writes and reads |
 //! | `watching.rs` | the stream, and the waits for another leader or more progress |
+//! | `waits.rs` | how a call that only waits is cancelled |
 //! | `administration.rs` | changes of the members, checkpoints and backups |
 //! | `test_set.rs` | a whole set inside one test |
 //! | `logs.rs` | the log of each replica |
@@ -22,6 +23,7 @@ pub(crate) mod logs;
 mod replica;
 mod test_set;
 mod types;
+mod waits;
 mod watching;
 
 pub use administration::*;
@@ -30,4 +32,5 @@ pub use calls::*;
 pub use replica::*;
 pub use test_set::*;
 pub use types::*;
+pub use waits::*;
 pub use watching::*;

@@ -44,6 +44,8 @@ pub const RSL_OUTCOME_FAILED: i32 = 13;
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
 /// The set has no room for another idempotency key until earlier ones end. Since ABI 1.16.
 pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
+/// rsl_cancel_wait has ended the wait. Since ABI 1.17.
+pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
 /// Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;

@@ -54,7 +54,7 @@ pub unsafe extern "C" fn rsl_replica_next(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), from = borrow(from)] {
         let from = Position::from(*from);
-        replica.spawn((done, ctx), async move |member| portion(&member, from, timeout_ms).await)
+        replica.spawn_wait((done, ctx), async move |member| portion(&member, from, timeout_ms).await)
     })
 }
 
@@ -77,7 +77,7 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
         // SAFETY: as the caller promises.
         let from = unsafe { from_or_null.as_ref() }.map(|from| Position::from(*from));
         let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
-        replica.spawn((done, ctx), async move |member| {
+        replica.spawn_wait((done, ctx), async move |member| {
             if let Some(from) = from
                 && bindings::has_reached(&member, from).await == Ok(true)
             {
@@ -113,7 +113,7 @@ pub unsafe extern "C" fn rsl_replica_leader_changed(
     guard!(caught, [replica = borrow(replica), known = text(known)] {
         let known = Some(known.trim()).filter(|id| !id.is_empty()).map(str::parse).transpose();
         let known = known.map_err(|error| Fail::argument(format!("known: {error}")))?;
-        replica.spawn((done, ctx), async move |member| {
+        replica.spawn_wait((done, ctx), async move |member| {
             member.leader_changed(known).await.map(|leader| Outcome { leader: leader.map(Box::new), ..Outcome::default() })
         })
     })
@@ -143,7 +143,7 @@ pub unsafe extern "C" fn rsl_replica_progress_changed(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), known = sized(known)] {
-        replica.spawn((done, ctx), async move |member| {
+        replica.spawn_wait((done, ctx), async move |member| {
             let fields = |of: &rsl_replica_progress| (of.version, of.is_leader, of.applied, of.run);
             let mut progress = bindings::progress(&member);
             loop {

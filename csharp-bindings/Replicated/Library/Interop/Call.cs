@@ -47,12 +47,15 @@ internal class Call<T>(Application application, Result<T> result) : Call
     private readonly TaskCompletionSource<T> source = new(TaskCreationOptions.RunContinuationsAsynchronously);
     private CancellationTokenRegistration registration;
 
+    /// <summary>The number with which the library cancels the call. It is 0 before the call has begun, and for one with an effect.</summary>
+    private ulong wait;
+
     protected bool IsAbandoned => source.Task.IsCompleted;
 
     /// <summary>Makes the native call, which gets the context and returns a status.</summary>
     internal Task<T> Start(Func<nint, int> begin, CancellationToken token)
     {
-        registration = token.UnsafeRegister(static (source, token) => ((TaskCompletionSource<T>)source!).TrySetCanceled(token), source);
+        registration = token.UnsafeRegister(static (call, token) => ((Call<T>)call!).Cancel(token), this);
         if (IsAbandoned)
         {
             return source.Task;
@@ -61,12 +64,18 @@ internal class Call<T>(Application application, Result<T> result) : Call
         try
         {
             Errors.Check(begin(context), application);
+            Interlocked.Exchange(ref wait, Native.rsl_last_wait());
         }
         catch (Exception error)
         {
             Marshalling.Free(context);
             registration.Unregister();
             source.TrySetException(error);
+        }
+        // A cancellation meanwhile has not found the number.
+        if (source.Task.IsCanceled)
+        {
+            Cancel(token);
         }
         return source.Task;
     }
@@ -81,6 +90,15 @@ internal class Call<T>(Application application, Result<T> result) : Call
         catch (Exception error)
         {
             source.TrySetException(error);
+        }
+    }
+
+    private void Cancel(CancellationToken token)
+    {
+        source.TrySetCanceled(token);
+        if (Interlocked.Exchange(ref wait, 0) is not 0 and ulong number)
+        {
+            Native.rsl_cancel_wait(number);
         }
     }
 }

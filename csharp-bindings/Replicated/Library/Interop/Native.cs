@@ -9,7 +9,7 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 16;
+    internal const uint AbiMajor = 1, AbiMinor = 17;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4;
@@ -48,6 +48,15 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_get_progress(ReplicaHandle replica, ref Progress progress);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_get_write_limit(ReplicaHandle replica, out ulong bytes);
+
+    [LibraryImport(Library)]
+    internal static partial ulong rsl_last_wait();
+
+    [LibraryImport(Library)]
+    internal static partial void rsl_cancel_wait(ulong wait);
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_get_members(ReplicaHandle replica, delegate* unmanaged<nint, Member*, void> take, nint ctx);

@@ -143,6 +143,12 @@ impl Admission {
         Admission { stopwatch: Some(Box::new(stopwatch)), ..self }
     }
 
+    /// What a request of `len` bytes counts against the limit.
+    #[must_use]
+    pub const fn size_of(len: u64) -> u64 {
+        len + OVERHEAD
+    }
+
     /// Whether a request of `len` bytes would be accepted now.
     pub fn admits(&self, len: u64) -> Result<(), Refused> {
         self.check(&self.state.lock(), len)
@@ -227,15 +233,24 @@ impl Admission {
         }
     }
 
-    /// Accepts a request that is forwarded to the primary. The replica may have any role.
-    pub(crate) fn forward(&self, write: Write) -> Result<(), Refused> {
-        let (len, mut state) = (write.payload.len() as u64, self.state.lock());
-        if len == 0 || !self.fits(&state, len) {
+    /// Whether a request of `len` bytes would be accepted for forwarding now.
+    pub fn admits_forward(&self, len: u64) -> Result<(), Refused> {
+        self.check_forward(&self.state.lock(), len)
+    }
+
+    fn check_forward(&self, state: &State, len: u64) -> Result<(), Refused> {
+        if len == 0 || !self.fits(state, len) {
             return Err(Refused::InvalidParameter);
         } else if state.draining || state.stopped {
             return Err(Refused::ShuttingDown);
         }
-        self.check_space(len)?;
+        self.check_space(len)
+    }
+
+    /// Accepts a request that is forwarded to the primary. The replica may have any role.
+    pub(crate) fn forward(&self, write: Write) -> Result<(), Refused> {
+        let (len, mut state) = (write.payload.len() as u64, self.state.lock());
+        self.check_forward(&state, len)?;
         self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
         state.forwards.push(write);
         self.note_arrival(&state);

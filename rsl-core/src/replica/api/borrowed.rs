@@ -35,6 +35,18 @@ impl Replica {
         )
     }
 
+    /// [`forward`](Self::forward) with a copy of `request`. A large request that is refused is not copied.
+    ///
+    /// # Errors
+    /// As `forward`; `QueueFull` also when there is no memory for the copy.
+    pub fn forward_copy(&self, request: &[u8], cookie: Cookie, timeout: Duration) -> Result<(), Refused> {
+        self.forward(
+            copy(request, || self.shared().admission.admits_forward(request.len() as u64))?,
+            cookie,
+            timeout,
+        )
+    }
+
     /// [`fast_read`](Self::fast_read) with a copy of `request`. A large request that is refused is not copied.
     ///
     /// # Errors

@@ -1,0 +1,103 @@
+//! Holds the writes of a member to its `queue_limit`.
+//!
+//! The replica counts a request only while it is queued. A call holds its command for longer: while it waits for a version, the clocks or
+//! a restart, and until its caller takes the answer. So each call is counted from its beginning to its end, before anything is copied.
+
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::request::too_large;
+use super::{Codec, WriteError};
+use crate::node::Admission;
+
+/// The bytes that the open writes of a member may take.
+#[derive(Debug)]
+pub struct Budget {
+    taken: AtomicU64,
+    limit: u64,
+    longest_command: u64,
+}
+
+/// The part of one call, which it returns when it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub(super) struct Share<'a>(&'a Budget, u64);
+
+impl Drop for Share<'_> {
+    fn drop(&mut self) {
+        self.0.taken.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// Counts the bytes of a command, up to a limit.
+struct Length(u64, u64);
+
+impl Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        if self.0 > self.1 { Err(too_large()) } else { Ok(bytes.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Budget {
+    pub(super) const fn new(limit: u64, longest_command: u64) -> Budget {
+        Budget { taken: AtomicU64::new(0), limit, longest_command }
+    }
+
+    /// The most that one call may count. Without other calls, it may exceed the limit as far as one long command does.
+    #[must_use]
+    pub fn largest_call(&self) -> u64 {
+        self.limit.max(Admission::size_of(self.longest_command))
+    }
+
+    /// What a call with commands of these lengths counts.
+    fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<u64, WriteError> {
+        let (mut size, most) = (0, self.largest_call());
+        for length in lengths {
+            let length = length.map_err(WriteError::Invalid)?;
+            if length > self.longest_command {
+                return Err(WriteError::Invalid(too_large()));
+            }
+            size += Admission::size_of(length);
+            if size > most {
+                let why = format!(
+                    "the commands of one call may count {most} bytes: split them, or raise queue_limit"
+                );
+                return Err(WriteError::Invalid(io::Error::other(why)));
+            }
+        }
+        Ok(size)
+    }
+
+    fn after(&self, taken: u64, size: u64) -> Option<u64> {
+        Some(taken + size).filter(|sum| taken == 0 || *sum <= self.limit)
+    }
+
+    /// Whether a call with commands of these lengths would get its share now.
+    ///
+    /// # Errors
+    /// [`WriteError::Busy`], or [`WriteError::Invalid`] if it never would.
+    pub fn check(&self, lengths: impl IntoIterator<Item = u64>) -> Result<(), WriteError> {
+        let size = self.size_of(lengths.into_iter().map(Ok))?;
+        self.after(self.taken.load(Ordering::Relaxed), size).map(drop).ok_or(WriteError::Busy)
+    }
+
+    /// Takes the share of a call with these commands.
+    pub(super) fn take<'a, C: Codec>(
+        &self,
+        commands: impl IntoIterator<Item = &'a C>,
+    ) -> Result<Share<'_>, WriteError> {
+        let measure = |command: &C| {
+            let mut length = Length(0, self.longest_command);
+            command.encode(&mut length).map(|()| length.0)
+        };
+        let size = self.size_of(commands.into_iter().map(measure))?;
+        let taken =
+            self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |taken| self.after(taken, size));
+        taken.map(|_| Share(self, size)).map_err(|_| WriteError::Busy)
+    }
+}

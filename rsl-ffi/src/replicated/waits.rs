@@ -1,0 +1,98 @@
+//! The calls that only wait or read, and can therefore be cancelled.
+//!
+//! A wait is named by a number that is never used again. So a cancellation needs no handle, and is harmless however late it comes.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::RSL_OUTCOME_CANCELLED;
+use super::caller::Outcome;
+use super::replica::check_process;
+
+/// Dropping a sender cancels its wait.
+struct Open {
+    last: u64,
+    waits: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+static OPEN: Mutex<Open> = Mutex::new(Open { last: 0, waits: BTreeMap::new() });
+
+thread_local! {
+    /// See [`rsl_last_wait`].
+    pub(super) static LAST_WAIT: Cell<u64> = const { Cell::new(0) };
+}
+
+fn close(number: u64) {
+    let sender = OPEN.lock().waits.remove(&number);
+    // It wakes the call, which must not happen under the lock.
+    drop(sender);
+}
+
+/// Its number is open until it is dropped.
+pub(super) struct Wait {
+    pub(super) number: u64,
+    cancelled: oneshot::Receiver<()>,
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.cancelled.close();
+        close(self.number);
+    }
+}
+
+impl Wait {
+    pub(super) fn open() -> Wait {
+        let ((sender, cancelled), mut open) = (oneshot::channel(), OPEN.lock());
+        open.last += 1;
+        let number = open.last;
+        open.waits.insert(number, sender);
+        Wait { number, cancelled }
+    }
+
+    /// The outcome of the call that `begin` makes, unless the wait is cancelled first. Many waits may be cancelled before the thread of the
+    /// calls gets to them, and those need no memory for their calls.
+    pub(super) async fn run<F: Future<Output: Into<Outcome>>>(
+        mut self,
+        begin: impl FnOnce() -> F,
+    ) -> Outcome {
+        let cancelled = || Outcome::failure(RSL_OUTCOME_CANCELLED, "the wait was cancelled", true);
+        if self.cancelled.try_recv() == Err(TryRecvError::Closed) {
+            return cancelled();
+        }
+        let mut call = Box::pin(begin());
+        poll_fn(|context| match Pin::new(&mut self.cancelled).poll(context) {
+            Poll::Ready(_) => Poll::Ready(cancelled()),
+            Poll::Pending => call.as_mut().poll(context).map(Into::into),
+        })
+        .await
+    }
+}
+
+/// The number for rsl_cancel_wait of the last call with an rsl_done_fn that this thread has begun. These calls have one:
+/// rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. All others have an effect that cannot be
+/// taken back, and give 0. Since ABI 1.17.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_last_wait() -> u64 {
+    LAST_WAIT.get()
+}
+
+/// Ends the wait with this number, and frees what it holds. Its done is still called once, with RSL_OUTCOME_CANCELLED unless another
+/// outcome comes first. It never blocks or calls back. It ignores 0 and a wait that is over, even if its replica has been freed.
+/// Since ABI 1.17.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_cancel_wait(wait: u64) {
+    guard!(caught, [] {
+        // In the child of a fork, a thread that does not exist may hold the lock.
+        if wait != 0 && check_process().is_ok() {
+            close(wait);
+        }
+        Ok(())
+    });
+}
