@@ -4,6 +4,8 @@
 #include <iostream>
 #include <sstream>
 
+#include <sys/socket.h>
+
 #include <rsl_replicated.h>
 
 using namespace std::chrono_literals;
@@ -74,6 +76,34 @@ static std::uint64_t load(const Member& member, std::uint64_t tasks, std::chrono
     return count * 1'000'000 / static_cast<std::uint64_t>((Clock::now() - begun) / 1us);
 }
 
+// Begins one call of each kind, and gives it up.
+static void cancel(const Member& member) {
+    const rsl::Cancellation cancellation;
+    const auto begin = [&](auto call) { call.with(cancellation).then([](auto) {}); };
+    const auto sums = [](const Sums& state) { return state.sums; };
+    begin(member.leader_changed(member.leader_changed("").get().id));
+    begin(member.ended());
+    begin(member.progress_changed(member.progress().value()));
+    begin(member.stream({1ULL << 40, 0}, 24h));
+    begin(member.subscribe({}, sums));
+    begin(member.read(sums));
+    begin(member.write(std::string(9, '\0'), 1s));
+    static_cast<void>(member.ended());
+    cancellation.cancel();
+}
+
+// Breaks the connections of this process to the other members, as a network does. Returns their number.
+static std::uint64_t disconnect() {
+    std::uint64_t count = 0;
+    for (int descriptor = 0; descriptor < 256; ++descriptor) {
+        sockaddr_storage peer{};
+        socklen_t size = sizeof peer;
+        if (getpeername(descriptor, reinterpret_cast<sockaddr*>(&peer), &size) != 0 || peer.ss_family != AF_INET) continue;
+        count += shutdown(descriptor, SHUT_RDWR) == 0;
+    }
+    return count;
+}
+
 static void say(const std::string& tag, const rsl::Result<std::uint64_t>& result) {
     static std::mutex output;
     const std::lock_guard<std::mutex> lock(output);
@@ -112,6 +142,11 @@ static void begin(const Member& member, const std::string& line) {
         say(tag, member.progress()->run);
     } else if (verb == "lead") {
         answer(tag, member.transfer_leadership_to(rest));
+    } else if (verb == "cancel") {
+        cancel(member);
+        say(tag, 0);
+    } else if (verb == "disconnect") {
+        say(tag, disconnect());
     } else if (verb == "checkpoint") {
         answer(tag, member.checkpoint());
     } else if (verb == "backup") {

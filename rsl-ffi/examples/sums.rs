@@ -2,12 +2,15 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use rsl_core::replicated::bindings::Named;
 use rsl_core::replicated::{
-    Application, Codec, Replicated, RequestId, StateDigest, StoreResult, WriteError, restore_backup,
+    Application, Codec, Member, Position, Replicated, RequestId, StateDigest, StoreResult, WriteError,
+    restore_backup,
 };
+use rsl_core::types::Decree;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -62,6 +65,21 @@ async fn load(sums: &Replicated<Sums>, tasks: u64, time: Duration) -> StoreResul
     Ok(count * 1_000_000 / u64::try_from(begun.elapsed().as_micros())?)
 }
 
+/// Begins a call, and drops it.
+fn give_up(call: impl Future) {
+    drop(std::pin::pin!(call).poll(&mut Context::from_waker(Waker::noop())));
+}
+
+fn cancel(sums: &Replicated<Sums>) {
+    give_up(sums.leader_changed(sums.leader().map(|leader| leader.id)));
+    give_up(sums.ended());
+    give_up(sums.watch().changed());
+    give_up(sums.stream(Position { decree: Decree(1 << 40), index: 0 }).next());
+    give_up(sums.subscribe(None, |sums| sums.0).next());
+    give_up(sums.read(|sums| sums.0));
+    give_up(sums.write_anywhere(&vec![0; 9], WRITE_TIMEOUT));
+}
+
 async fn answer(sums: &Replicated<Sums>, verb: &str, rest: &str) -> StoreResult<u64> {
     let numbers: Vec<u64> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
     Ok(match (verb, &numbers[..]) {
@@ -78,6 +96,11 @@ async fn answer(sums: &Replicated<Sums>, verb: &str, rest: &str) -> StoreResult<
         ("lead", _) => {
             sums.transfer_leadership_to(rest.parse()?).await.then_some(0).ok_or("it does not lead")?
         }
+        ("cancel", _) => {
+            cancel(sums);
+            0
+        }
+        ("members", _) => sums.set_members(Member::list(rest)?).await.map(|()| 0)?,
         ("checkpoint", _) => sums.checkpoint().await.map(|_| 0)?,
         ("backup", _) => sums.backup(rest).await.map(|()| 0)?,
         ("load", &[tasks, milliseconds]) => load(sums, tasks, Duration::from_millis(milliseconds)).await?,

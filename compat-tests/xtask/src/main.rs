@@ -122,6 +122,12 @@ enum Command {
         #[arg(long)]
         speed: bool,
     },
+    /// Age a set of processes with restarts, reconnects, handovers, cancelled calls and new members, and check that nothing grows.
+    Age {
+        /// How many of the nightly step's events to run.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        percent: u32,
+    },
     /// Build for Windows x86_64 under target/windows/: rsl.dll, import libraries, rsl.exe, the C++ host, the samples.
     Windows {
         /// Then test all of it under Wine.
@@ -197,6 +203,7 @@ fn main() -> ExitCode {
         Command::Dotnet(args) => dotnet::run(args),
         Command::Windows { test, only } => windows::run(test, only),
         Command::Languages { speed } => languages::run(speed),
+        Command::Age { percent } => languages::age(percent),
         Command::Arm => arm::run(),
         Command::Macos => Ok(macos::run()),
         Command::Test { only } => test::run(only),

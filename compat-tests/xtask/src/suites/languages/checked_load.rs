@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use compat_support::ports::{PortLease, lease};
@@ -28,10 +28,22 @@ const WRITERS: u16 = 4;
 /// What each member answers between two faults: so many writes, and so many reads.
 const CALLS: u64 = 15;
 
-struct Set<'a> {
-    programs: &'a [Program; 3],
-    ports: Vec<PortLease>,
-    directory: PathBuf,
+/// The settings of the members, and their clients.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    pub(super) settings: &'static [&'static str],
+    pub(super) first_writer: u16,
+    /// Between two calls of a client.
+    pub(super) pause: Duration,
+}
+
+const LOAD: Load = Load { settings: &SETTINGS, first_writer: 0, pause: PAUSE };
+
+pub(super) struct Set<'a> {
+    pub(super) programs: &'a [Program; 3],
+    pub(super) ports: Vec<PortLease>,
+    pub(super) directory: PathBuf,
+    load: Load,
     running: Mutex<Vec<Arc<Member>>>,
     history: &'a History,
     /// The last number of any request.
@@ -42,31 +54,32 @@ struct Set<'a> {
 }
 
 impl<'a> Set<'a> {
-    fn start(
+    pub(super) fn start(
         programs: &'a [Program; 3],
-        directory: PathBuf,
+        (directory, load): (PathBuf, Load),
         (history, number): (&'a History, &'a AtomicU64),
         restore: Option<&Path>,
     ) -> Result<Set<'a>> {
         let ports = lease(3)?;
         let start =
-            |id| Member::start(&programs[id], (id, &ports), &directory, &SETTINGS, restore).map(Arc::new);
+            |id| Member::start(&programs[id], (id, &ports), &directory, load.settings, restore).map(Arc::new);
         let running = Mutex::new((0..3).map(start).collect::<Result<_>>()?);
         let (answered, is_over) = Default::default();
-        Ok(Set { programs, ports, directory, running, history, number, answered, is_over })
+        Ok(Set { programs, ports, directory, load, running, history, number, answered, is_over })
     }
 
-    fn member(&self, id: usize) -> Arc<Member> {
+    pub(super) fn member(&self, id: usize) -> Arc<Member> {
         Arc::clone(&locked(&self.running)[id])
     }
 
-    fn restart(&self, id: usize) -> Result<()> {
-        let member = Member::start(&self.programs[id], (id, &self.ports), &self.directory, &SETTINGS, None)?;
+    pub(super) fn restart(&self, id: usize) -> Result<()> {
+        let member =
+            Member::start(&self.programs[id], (id, &self.ports), &self.directory, self.load.settings, None)?;
         locked(&self.running)[id] = Arc::new(member);
         Ok(())
     }
 
-    fn lead(&self, id: usize) -> Result<Arc<Member>> {
+    pub(super) fn lead(&self, id: usize) -> Result<Arc<Member>> {
         let member = self.member(id);
         member.insist(&format!("lead {id}")).map(|_| member)
     }
@@ -74,7 +87,11 @@ impl<'a> Set<'a> {
     /// The keys of a client's calls, until the load is over.
     fn keys(&self, client: u16) -> impl Iterator<Item = u8> {
         let goes_on = |_: &u8| !self.is_over.load(Ordering::SeqCst);
-        (0..KEYS).cycle().skip(client.into()).inspect(|_| std::thread::sleep(PAUSE)).take_while(goes_on)
+        (0..KEYS)
+            .cycle()
+            .skip(client.into())
+            .inspect(|_| std::thread::sleep(self.load.pause))
+            .take_while(goes_on)
     }
 
     /// Each attempt goes to the next member.
@@ -110,7 +127,7 @@ impl<'a> Set<'a> {
     }
 
     /// Waits until all members but one have answered more writes and more reads.
-    fn progress(&self, without: Option<usize>) -> Result<()> {
+    pub(super) fn progress(&self, without: Option<usize>) -> Result<()> {
         let counts = (0..3).filter(|id| Some(*id) != without).flat_map(|id| &self.answered[id]);
         let goals: Vec<_> = counts.map(|count| (count, count.load(Ordering::SeqCst) + CALLS)).collect();
         let end = Instant::now() + STEP_TIMEOUT;
@@ -122,9 +139,9 @@ impl<'a> Set<'a> {
     }
 
     /// Runs the clients beside these faults. Then every member reads every key, so that a lost last write shows too.
-    fn under_load(&self, faults: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub(super) fn under_load(&self, faults: impl FnOnce() -> Result<()>) -> Result<()> {
         std::thread::scope(|scope| {
-            for client in 0..WRITERS {
+            for client in self.load.first_writer..WRITERS {
                 scope.spawn(move || self.write_all(client));
             }
             for (id, client) in (0..3).zip(WRITERS..) {
@@ -170,7 +187,7 @@ impl<'a> Set<'a> {
         Err(anyhow!("it has never copied a state"))
     }
 
-    fn end(&self) -> Result<()> {
+    pub(super) fn end(&self) -> Result<()> {
         (0..3).try_for_each(|id| self.member(id).end())
     }
 }
@@ -180,13 +197,13 @@ pub(super) fn run(programs: &[Program; 3]) -> Result<()> {
     let directory = tempfile::Builder::new().prefix("rsl-languages-").tempdir()?.keep();
     println!("files and logs are in {}", directory.display());
     let (history, number, backup) = (History::default(), AtomicU64::new(0), directory.join("backup"));
-    let set = Set::start(programs, directory.join("first"), (&history, &number), None)?;
+    let set = Set::start(programs, (directory.join("first"), LOAD), (&history, &number), None)?;
     set.under_load(|| (0..3).try_for_each(|id| set.harm(id)))?;
 
     println!("each member restores a backup of the C# one");
     set.lead(2)?.insist(&format!("backup {}", backup.display()))?;
     set.end()?;
-    let set = Set::start(programs, directory.join("restored"), (&history, &number), Some(&backup))?;
+    let set = Set::start(programs, (directory.join("restored"), LOAD), (&history, &number), Some(&backup))?;
     set.under_load(|| Ok(()))?;
     set.end()?;
     println!("{} calls are linearizable", history.check(&directory));

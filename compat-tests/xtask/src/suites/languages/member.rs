@@ -56,12 +56,28 @@ impl Member {
         settings: &[&str],
         restore: Option<&Path>,
     ) -> Result<Member> {
+        Member::spawn(program, (id, format!("members={}", Member::list(ports))), directory, settings, restore)
+    }
+
+    /// The members with these ports, as the setting `members` has them.
+    pub(super) fn list(ports: &[PortLease]) -> String {
         let members: Vec<_> =
             (0..).zip(ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port.first())).collect();
+        members.join(",")
+    }
+
+    /// `place` is the setting `members` of a founder, or the `address` of a member that joins.
+    pub(super) fn spawn(
+        program: &Program,
+        (id, place): (usize, String),
+        directory: &Path,
+        settings: &[&str],
+        restore: Option<&Path>,
+    ) -> Result<Member> {
         std::fs::create_dir_all(directory)?;
         let (mut command, log) = (program.command(), directory.join(format!("{id}.txt")));
         command.envs(restore.map(|file| ("RESTORE", file)));
-        command.args([format!("id={id}"), format!("members={}", members.join(","))]).args(settings);
+        command.args([format!("id={id}"), place]).args(settings);
         command.arg(format!("directory={}", directory.display()));
         command
             .stdin(Stdio::piped())
@@ -112,6 +128,11 @@ impl Member {
                 Err(_) => std::thread::sleep(10 * PAUSE),
             }
         }
+    }
+
+    /// Where Linux describes the process.
+    pub(super) fn process_directory(&self) -> PathBuf {
+        format!("/proc/{}", locked(&self.child).id()).into()
     }
 
     pub(super) fn has_ended(&self) -> bool {

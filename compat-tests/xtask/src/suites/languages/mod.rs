@@ -1,4 +1,5 @@
 //! `cargo xtask languages`: `Replicated` in Rust, C++ and C#, as one set under a checked load, or side by side for their speed.
+//! The same members and load also age a set.
 //!
 //! Each language has a member with four sums. A command is a key of one byte, an amount of eight, and padding; its answer is the sum
 //! before. The arguments of a member are its settings as `NAME=VALUE`. With the variable `RESTORE` it first restores that backup. It
@@ -11,9 +12,13 @@
 //! | `run` | how often it has loaded a state |
 //! | `lead ID`, `checkpoint`, `backup FILE` | 0 |
 //! | `load TASKS MILLISECONDS` | awaited writes of 100 bytes per second |
+//! | `cancel`, in Rust and C++: begins one call of each kind, and gives it up | 0 |
+//! | `disconnect`, in C++: breaks the connections of its own process | their number |
+//! | `members LIST`, in Rust | 0 |
 //!
 //! It answers with the tag and `ok VALUE`, `refused WHY` if nothing was executed, or `unknown WHY`.
 
+mod ageing;
 mod checked_load;
 #[path = "../../../../../rsl-core/tests/checked_load/history.rs"]
 mod history;
@@ -91,8 +96,8 @@ impl Program {
     }
 }
 
-/// The members, optimised for `speed`. Otherwise the C++ one has ASan and UBSan.
-fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
+/// Builds the library and the Rust member, and returns their directory.
+fn build_rust(speed: bool) -> Result<PathBuf> {
     let (library, mut cargo) = (native::library(speed)?, native::cargo());
     cargo.args(["build", "--quiet", "--example", "sums"]).args(speed.then_some("--release"));
     let is_built = !speed && native::is_workspace_built();
@@ -101,6 +106,12 @@ fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
     } else {
         ["--package", "rsl-ffi"]
     }))?;
+    Ok(library)
+}
+
+/// The members, optimised for `speed`. Otherwise the C++ one has ASan and UBSan.
+fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
+    let library = build_rust(speed)?;
     let flags =
         if speed { &["-O2"][..] } else { &["-fsanitize=address,undefined", "-fno-sanitize-recover=all"] };
     let cpp = flags.iter().fold(Build::new(Language::Cpp(20)), |build, flag| build.arg(flag));
@@ -133,6 +144,16 @@ fn follow_guide(sdk: &Sdk) -> Result<()> {
 pub(crate) fn run(speed: bool) -> Result<bool> {
     let programs = build(&Sdk::get()?, speed)?;
     if speed { speed::run(&programs) } else { checked_load::run(&programs) }.map(|()| true)
+}
+
+/// Ages a set with this percentage of the events. No member has a sanitizer or a garbage collector, whose memory would hide a leak.
+pub(crate) fn age(percent: u32) -> Result<bool> {
+    let library = build_rust(false)?;
+    let rust = || Program::native("Rust", library.join("examples/sums"));
+    let mut programs = [Program::cpp("sums", &Build::new(Language::Cpp(20)), &library)?, rust(), rust()];
+    // With an arena for each thread, the memory would depend on which threads have happened to run together.
+    programs.iter_mut().for_each(|program| program.variables.push(("MALLOC_ARENA_MAX".into(), "1".into())));
+    ageing::run(&programs, percent).map(|()| true)
 }
 
 /// The guide and the checked load, for `cargo xtask test`.
