@@ -96,6 +96,11 @@ impl Reception {
         self.notes.features.get(&address).copied()
     }
 
+    /// No peer has this address any more.
+    pub(super) fn forget(&mut self, address: SocketAddrV4) {
+        self.notes.features.remove(&address);
+    }
+
     pub(super) fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
         std::mem::take(&mut self.notes.announcements)
     }

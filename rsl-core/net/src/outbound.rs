@@ -247,6 +247,7 @@ impl PacketService {
             && self.peers.with_address(address).next().is_none()
         {
             self.outbound.all.remove(&address);
+            self.reception.forget(address);
         }
     }
 

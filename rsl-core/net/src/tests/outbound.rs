@@ -84,6 +84,20 @@ fn a_replaced_connection_begins_with_an_empty_queue() {
     assert!(receive(&mut host, &mut new, expected.len()) == expected);
 }
 
+/// A legacy replica may get the address of a member that has left [WIRE-17].
+#[test]
+fn what_a_member_has_announced_leaves_with_it() {
+    let mut pair = super::pair::Pair::new(138, None, |_| ());
+    let address = pair.other.address();
+    pair.host.send(Destination::Peer(member(2)), &query(1));
+    pair.until("the answer", |pair| pair.host.net.reception.features(address).is_some());
+    let super::pair::Pair { mut host, other, .. } = pair;
+    host.net.set_peers(2, &[]);
+    drop(other);
+    host.until("the end of the connection", |host| !host.ended.is_empty());
+    assert!(host.net.reception.features(address).is_none() && host.net.outbound.get(address).is_none());
+}
+
 /// Secondaries send each other reports only over links that are connected, and have nothing else to say after a restart [V7-27].
 #[test]
 fn a_greeting_alone_makes_a_link_connected_again() {
