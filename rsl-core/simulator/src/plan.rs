@@ -3,6 +3,7 @@
 mod defaults;
 mod durations;
 mod fault;
+mod limits;
 mod node;
 mod service;
 mod swarm;

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::engine::Limits;
 use crate::files::Watch;
 use crate::types::Instant;
 
@@ -16,8 +17,6 @@ const ROUND_PAUSE: Duration = Duration::from_millis(200);
 const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a source that sends keep-alives may take for its next piece, before a primary is asked to pause for a copy too.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
-/// The maximum number of stalled sources that are remembered.
-const MAX_STALLED: usize = 64;
 
 /// The attempts to copy one state from sources of the type `S`.
 #[derive(Debug)]
@@ -73,6 +72,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
         }
         if self.round.is_empty() && now >= self.next_round {
             let mut sources = sources();
+            self.forget_former(&sources);
             sources.sort_by_key(|source| self.stalled.iter().position(|stalled| stalled == source));
             (self.round, self.next_round) = (sources.into(), now + ROUND_PAUSE);
         }
@@ -129,9 +129,19 @@ impl<S: Copy + PartialEq> Attempts<S> {
                 self.stalled.push_back(attempt.source);
             }
         }
-        self.stalled.drain(..self.stalled.len().saturating_sub(MAX_STALLED));
         self.running.iter().filter(|attempt| attempt.steps < foremost).for_each(|behind| behind.watch.end());
         self.running.retain(|attempt| !attempt.watch.has_ended());
+    }
+
+    /// Limits the stalled sources that are not among the `present` ones. An inviter may be a source again in a later round.
+    fn forget_former(&mut self, present: &[S]) {
+        let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
+        let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);
+        self.stalled.retain(|stalled| {
+            let is_dropped = excess > 0 && !present.contains(stalled);
+            excess -= usize::from(is_dropped);
+            !is_dropped
+        });
     }
 
     /// Cancels silent attempts. A source without keep-alives may run an earlier release, so its oldest attempt stays open for longer. The
@@ -201,6 +211,15 @@ mod tests {
 
     fn send(_: char, watch: &Watch) {
         watch.count(1 << 20);
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn a_stalled_member_goes_last_however_many_inviters_have_stalled() {
+        let mut attempts = Attempts::new(Duration::from_secs(5));
+        attempts.stalled.extend(0..200);
+        assert_eq!(attempts.look(Instant(0), || vec![0, 200]).map(|(source, _)| source), Some(200));
+        assert_eq!((attempts.stalled.len(), attempts.stalled[0]), (1 + Limits::DEFAULT.non_members, 0));
     }
 
     /// [XFER-52]

@@ -54,9 +54,12 @@ impl<C> Context<C> {
                 Some(StopReason::Relinquished) => now + settings.engine.election_delay,
                 _ => now,
             },
-            marks: Marks::new(started.recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some())),
+            marks: Marks::new(
+                started.recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some()),
+                settings.engine.limits,
+            ),
             absences: Absences::new(&settings.engine),
-            lag: Lag::default(),
+            lag: Lag::new(settings.engine.limits),
             reports: Reports::default(),
             settings,
         }

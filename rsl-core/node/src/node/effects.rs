@@ -123,11 +123,8 @@ impl<C: Consensus> ReplicaNode<C> {
             Effect::CleanUp { serve_from } => {
                 self.cx.files.index().trim(serve_from);
                 let checkpoint = self.cx.files.current_checkpoint().unwrap_or_default();
-                self.cx
-                    .state
-                    .history
-                    .lock()
-                    .trim(serve_from.min(checkpoint).min(self.cx.state.progress.finished()));
+                let first = serve_from.min(checkpoint).min(self.cx.state.progress.finished());
+                self.cx.state.history.lock().trim(first, &self.cx.settings.engine.limits);
                 rest.clean_up = true;
             }
             // Batches are written in order, and this number is written after the records of its batch. Therefore

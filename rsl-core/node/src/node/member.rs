@@ -149,6 +149,7 @@ impl Member {
     ) {
         cx.members = configuration.members.clone();
         self.identity.enter(&cx.core, configuration, actions);
+        self.refusals.enter(&configuration.members);
         self.summaries.enter(&configuration.members);
         self.wishes.enter(now, &configuration.members);
         self.service.note_news();

@@ -129,6 +129,7 @@ impl<C: Consensus> ReplicaNode<C> {
         (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
         restart.lacks_state = state.progress.lacks_state();
         settings.engine.stores_state = state.stored.is_on();
+        state.service.applied.lock().trail.set_limits(settings.engine.limits);
         let core = open(settings.engine.clone(), restart, random(), now);
         let mut cx = Context::new(core, settings, state, started, now);
         // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
@@ -139,9 +140,9 @@ impl<C: Consensus> ReplicaNode<C> {
         };
         let mut node = ReplicaNode {
             core_due_at: cx.core.deadline(),
+            appends: Appends::new(cx.settings.engine.limits),
             cx,
             duties,
-            appends: Appends::default(),
             batch_delay: BatchDelay::default(),
             serves_from: None,
             waiting_since: None,

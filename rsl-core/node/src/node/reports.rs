@@ -7,16 +7,16 @@ use super::checks::differences::{Difference, Finding};
 use super::readiness::News;
 use crate::engine::Report;
 use crate::format::Subject;
-use crate::types::{Instant, LogLimit, MemberId};
+use crate::types::{Instant, LogLimit, MemberId, TopicLimits};
 use crate::wire::Refusal;
 
 /// Logs reports of the engine.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// The rate limit, by text and peer.
-    said: LogLimit<(&'static str, MemberId)>,
-    /// The rate limit for differences: by subject, kind, peer, and whether the position is known.
-    differences: LogLimit<(Subject, &'static str, MemberId, bool)>,
+    said: TopicLimits<&'static str, MemberId>,
+    /// The rate limit for differences: by subject, kind, whether the position is known, and peer.
+    differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
     /// The rate limit for what a repair waits for: by text, so that the operator sees each change.
     repairs: LogLimit<String>,
     /// Since when a legacy member is connected that cannot read the votes of the set.
@@ -119,7 +119,8 @@ impl Reports {
             Difference::Undecided(member, _) => ("both differ", member),
             Difference::Own(_) | Difference::Refuted(_) => ("differs", MemberId::EMPTY),
         };
-        if self.differences.allows(now, (finding.subject, kind, member, finding.first.is_some())).is_some() {
+        if self.differences.allows(now, ((finding.subject, kind, finding.first.is_some()), member)).is_some()
+        {
             tracing::error!(alert = true, "{finding}");
         }
     }

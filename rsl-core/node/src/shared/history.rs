@@ -6,11 +6,10 @@
 use std::collections::VecDeque;
 
 use super::checksums::{Checksums, Comparison, compare, term};
+use crate::engine::Limits;
 use crate::types::Decree;
 use crate::wire::{HistorySample, ListHash, Vote};
 
-/// The minimum number of newest decrees whose hash is kept, even if their log is deleted.
-const MIN_KEPT_HASHES: usize = 1024;
 /// The approximate number of hashes in the identity file.
 const STORED_HASHES: usize = 128;
 
@@ -51,9 +50,9 @@ impl History {
     }
 
     /// Drops the hashes before `first`, because those entries are not read from the log again.
-    pub(crate) fn trim(&mut self, first: Decree) {
+    pub(crate) fn trim(&mut self, first: Decree, limits: &Limits) {
         let needed = usize::try_from(self.last().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
-        self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(MIN_KEPT_HASHES)));
+        self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(limits.history_hashes)));
     }
 
     pub(crate) const fn last(&self) -> Decree {

@@ -3,11 +3,10 @@
 
 use std::collections::VecDeque;
 
+use crate::engine::Limits;
 use crate::replicated::Position;
 use crate::types::Decree;
 
-/// The number of commands that are kept, in 4 MiB. An earlier difference can only be narrowed to a range of decrees.
-const MAX_COMMANDS: usize = 1 << 18;
 /// The number of parts in a sample. With 64, three exchanges search all kept commands.
 pub(crate) const SAMPLE_PARTS: usize = 64;
 
@@ -40,9 +39,14 @@ pub(crate) struct Trail {
     entries: VecDeque<Entry>,
     /// The last decree whose commands have all been added.
     reached: Decree,
+    limits: Limits,
 }
 
 impl Trail {
+    pub(crate) const fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.entries.clear();
         self.entries.push_back(Entry(decree, u32::MAX, 0));
@@ -51,7 +55,7 @@ impl Trail {
 
     pub(crate) fn add(&mut self, at: Position, checksum: u32) {
         let sum = self.entries.back().map_or(0, |last| last.2).wrapping_add(checksum);
-        if self.entries.len() == MAX_COMMANDS {
+        while self.entries.len() >= self.limits.answer_checksums {
             self.entries.pop_front();
         }
         self.entries.push_back(Entry(at.decree, at.index, sum));
@@ -113,6 +117,18 @@ mod tests {
             trail.reach(decree);
         }
         trail
+    }
+
+    /// [V7-49]
+    #[test]
+    fn a_difference_before_the_kept_commands_gets_no_position() {
+        let wrong = Position { decree: Decree(1990), index: 5 };
+        let (mut sound, odd) = (trail(0, None), trail(0, Some(wrong)));
+        let whole = odd.sample(span_of((wrong.decree, Decree(2000))));
+        assert!(sound.narrow(&whole).is_some());
+        sound.limits.answer_checksums = 500;
+        sound.add(Position { decree: Decree(2001), index: 0 }, 0);
+        assert_eq!((sound.entries.len(), sound.narrow(&whole)), (500, None));
     }
 
     /// [V7-49]

@@ -23,10 +23,6 @@ const HINT_MARGIN: u32 = 1 << 10;
 /// The highest ballot id that this replica accepts or chooses [HARD-306].
 pub(super) const MAX_BALLOT_ID: u32 = 1 << 31;
 
-/// The most answers that may wait for the application. Beyond that the oldest one is dropped, like a lost
-/// message.
-const MAX_QUESTIONS: usize = 64;
-
 /// A positive answer that the protocol allows, and that waits for the application's consent [PROTO-85].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PositiveAnswer {
@@ -184,7 +180,7 @@ impl Acceptor {
         }
         let id = out.ask(question);
         self.questions.insert(id, answer);
-        if self.questions.len() > MAX_QUESTIONS {
+        if self.questions.len() > cx.settings.limits.unapproved_answers {
             self.questions.pop_first();
         }
         false

@@ -5,6 +5,7 @@
 //! So the engine acts on a report, and ignores further reports of that kind from that member for a while,
 //! unless the first one proves right. The pause doubles each time, up to an election delay.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fmt, mem};
@@ -21,8 +22,6 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MEMORY: u32 = 64;
 /// The operator is informed after this many reports that proved wrong.
 const REPORT_AFTER: u32 = 4;
-/// The most entries in each table. Non-members can add entries too.
-const MAX_ENTRIES: usize = 256;
 /// How long a primary or candidate waits for a majority to refute an objection.
 const OBJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most JoinRequests in answer to one member's messages of a later configuration. After that its reports
@@ -133,11 +132,9 @@ impl Claims {
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
         // The report may have been right, with a connection that has failed. Then the set has to work soon after that fault.
         let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
-        self.ignored.insert((member, subject), Backoff { times, pause, until: cx.now + pause });
-        if self.ignored.len() > MAX_ENTRIES {
-            let oldest = self.ignored.iter().min_by_key(|(_, backoff)| backoff.until).map(|(key, _)| *key);
-            oldest.and_then(|key| self.ignored.remove(&key));
-        }
+        let (key, is_member) = ((member, subject), |(other, _)| cx.peers.contains_key(&other));
+        cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
+        self.ignored.insert(key, Backoff { times, pause, until: cx.now + pause });
         // Refusals are normal while several candidates compete.
         if times >= REPORT_AFTER && subject != Subject::Refusal {
             out.report(Report::Unproved { member, claim });
@@ -164,9 +161,8 @@ impl Claims {
         if !self.may_act_on(cx, member, Subject::Configuration) {
             return false;
         }
-        if self.join_requests.len() >= MAX_ENTRIES {
-            self.join_requests.clear();
-        }
+        let is_member = |other| cx.peers.contains_key(&other);
+        cx.settings.limits.make_room(&mut self.join_requests, member, is_member, |requests| *requests);
         let requests = self.join_requests.entry(member).or_insert(0);
         *requests += 1;
         if *requests > MAX_JOIN_REQUESTS {
@@ -182,9 +178,10 @@ impl Claims {
             matches!(cx.role, Role::Primary | Role::Preparing),
             "only a primary or candidate can be out of date"
         );
-        if self.objections.len() < MAX_ENTRIES {
-            self.objections.entry(member).or_insert((cx.now, claim));
-        }
+        let is_member = |other| cx.peers.contains_key(&other);
+        // The oldest objection decides how long a candidate waits.
+        cx.settings.limits.make_room(&mut self.objections, member, is_member, |(since, _)| Reverse(*since));
+        self.objections.entry(member).or_insert((cx.now, claim));
         let objecting = cx.voters().filter(|peer| self.objections.contains_key(peer)).count();
         cx.voting_peers - objecting < cx.others_needed()
     }

@@ -317,6 +317,15 @@ impl Engine {
         }
     }
 
+    /// A member has restarted more often than one term remembers. The next term has room, and gets its batch again [V7-37].
+    pub(super) fn renew_term(&mut self, member: MemberId) {
+        if self.handover.begin_outbidding(&self.cx, &self.proposer) {
+            RareBranch::TermRenewed.reached();
+            tracing::info!(%member, "this member has restarted very often: the primary begins a new term");
+            self.give_up_lease();
+        }
+    }
+
     pub(super) fn run_handover(&mut self) {
         if self.handover.may_outbid(&self.proposer) && !self.cx.stopped {
             RareBranch::Outbid.reached();

@@ -12,7 +12,7 @@ use super::effect::{
 };
 use super::input::{Command, Origin};
 use super::report::Report;
-use crate::types::{Ballot, Decree, Instant, LogLimit, MemberId};
+use crate::types::{Ballot, Decree, Instant, MemberId, TopicLimits};
 use crate::wire::{Header, LogRange, Message, Named};
 
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Emitter {
     next_question: u64,
     next_fetch: u64,
     /// Limits the warnings that messages of other replicas can cause, by text and address [HARD-101].
-    warning_limit: LogLimit<(&'static str, Ipv4Addr)>,
+    warning_limit: TopicLimits<&'static str, Ipv4Addr>,
 }
 
 impl Emitter {

@@ -21,10 +21,6 @@ use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{BatchId, Forward, Named, Placement, Vote, checksum};
 
-/// A batch has this many bytes at most, unless it is one request.
-const BATCH: usize = 1 << 20;
-/// The batches that may be on their way. Further requests gather meanwhile.
-const WINDOW: usize = 4;
 /// The shortest time between two searches for requests whose time is over.
 const SWEEP: Duration = Duration::from_millis(5);
 
@@ -154,6 +150,10 @@ impl Forwarder {
         self.sent.iter().rev().take_while(|(_, batch)| !batch.has_arrived).map(|(number, _)| *number)
     }
 
+    fn has_room(&self, cx: &Context) -> bool {
+        self.open().count() < cx.settings.limits.forwarded_batches
+    }
+
     fn arrived(&mut self, number: u64) {
         let earlier = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.has_arrived);
         earlier.for_each(|(_, batch)| batch.has_arrived = true);
@@ -209,7 +209,7 @@ impl Forwarder {
         } else if self.term != cx.term() {
             return self.is_term_settled(cx, proposer, subscription);
         }
-        !self.waiting.is_empty() && self.can_send(cx, proposer, subscription) && self.open().count() < WINDOW
+        !self.waiting.is_empty() && self.can_send(cx, proposer, subscription) && self.has_room(cx)
     }
 
     pub(super) fn run(
@@ -246,7 +246,7 @@ impl Forwarder {
         if cx.now >= self.resend_at {
             open.iter().rev().for_each(|number| self.send_batch(cx, out, proposer, *number));
         }
-        while !self.waiting.is_empty() && self.open().count() < WINDOW {
+        while !self.waiting.is_empty() && self.has_room(cx) {
             let number = self.make_batch(cx);
             self.send_batch(cx, out, proposer, number);
         }
@@ -292,7 +292,8 @@ impl Forwarder {
 
     fn make_batch(&mut self, cx: &Context) -> u64 {
         let mut len = 0;
-        let most = BATCH.min(usize::try_from(cx.vote_limit / 2).unwrap_or(BATCH));
+        let most =
+            cx.settings.limits.forwarded_bytes.min(usize::try_from(cx.vote_limit / 2).unwrap_or(usize::MAX));
         let fits = |write: &&Write| {
             len += 8 + write.payload.len();
             len <= most

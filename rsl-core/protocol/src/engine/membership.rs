@@ -13,9 +13,6 @@ use super::recovered::Recovered;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
 use crate::wire::{Header, Join, Message, Named, Vote, message_checksum};
 
-/// The most reports of defunct configurations that wait for a second member to confirm them.
-const MAX_DEFUNCT_REPORTS: usize = 16;
-
 /// What this replica knows about other configurations than the voting one, and about the members.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
@@ -27,8 +24,8 @@ pub(super) struct Membership {
     links: Vec<PeerLink>,
     /// The addresses of the members of earlier configurations, since this process started.
     former_members: BTreeSet<Ipv4Addr>,
-    /// Who reported each configuration as defunct, until a second member confirms it [HARD-307].
-    defunct_reports: BTreeMap<u32, MemberId>,
+    /// The configuration that each replica has last reported as defunct, until a second one confirms it [HARD-307].
+    defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
     /// When a member first answered the status rounds of this replica from a defunct configuration, and what had passed then.
@@ -121,14 +118,18 @@ impl Membership {
     pub(super) fn count_defunct_report(&mut self, cx: &Context, out: &mut Emitter, header: &Header) {
         let number = header.configuration;
         let confirmed = number == self.defunct.saturating_add(1)
-            || self.defunct_reports.get(&number).is_some_and(|first| *first != header.member);
+            || self
+                .defunct_reports
+                .iter()
+                .any(|(other, reported)| *reported == number && *other != header.member);
         if confirmed {
             self.note_defunct(cx, out, number, None);
         } else {
-            self.defunct_reports.entry(number).or_insert(header.member);
-            if self.defunct_reports.len() > MAX_DEFUNCT_REPORTS {
-                self.defunct_reports.pop_last();
-            }
+            let is_member = |other| cx.configuration.members.contains(other);
+            cx.settings
+                .limits
+                .make_room(&mut self.defunct_reports, header.member, is_member, |number| *number);
+            self.defunct_reports.insert(header.member, number);
         }
     }
 

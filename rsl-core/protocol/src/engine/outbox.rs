@@ -3,11 +3,8 @@
 use std::collections::VecDeque;
 
 use super::effect::{AppendSeq, Destination};
+use super::limits::Limits;
 use crate::wire::Message;
-
-/// The most messages that wait. Beyond that the oldest are dropped, like lost messages, so that a hanging disk
-/// does not fill the memory with old answers.
-const MAX_WAITING: usize = 4096;
 
 /// Holds messages back until an append is durable. The replica and the simulator both use it.
 ///
@@ -18,9 +15,16 @@ pub struct Outbox {
     durable: AppendSeq,
     /// The waiting messages in the order of submission, each with the append that it waits for.
     waiting: VecDeque<(AppendSeq, Destination, Message)>,
+    limits: Limits,
 }
 
 impl Outbox {
+    /// An outbox with other than the default limits.
+    #[must_use]
+    pub fn with_limits(limits: Limits) -> Outbox {
+        Outbox { limits, ..Outbox::default() }
+    }
+
     /// Takes a message, and returns it if it may leave at once.
     pub fn submit(
         &mut self,
@@ -31,7 +35,7 @@ impl Outbox {
         match after {
             Some(seq) if seq > self.durable => {
                 self.waiting.push_back((seq, to, message));
-                if self.waiting.len() > MAX_WAITING {
+                if self.waiting.len() > self.limits.held_messages {
                     self.waiting.pop_front();
                 }
                 None

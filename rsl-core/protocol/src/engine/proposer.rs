@@ -26,9 +26,6 @@ use crate::wire::{EncodeError, Header, Named, PrimaryCookie, Vote, VoteContent};
 
 pub(super) use forwarded::Share;
 
-/// The largest vote that requests are batched into, in bytes [WIRE-89].
-const MAX_BATCH: u64 = 10 * 1024 * 1024;
-
 /// The calls of the application that wait for a vote.
 #[derive(Debug, Default)]
 pub(super) struct Proposal {
@@ -162,7 +159,8 @@ impl Proposer {
 
     /// The largest vote that requests are batched into.
     fn batch_limit(&self, cx: &Context) -> u64 {
-        MAX_BATCH.min(cx.vote_limit).min(if self.is_slowed { self.usual_len } else { u64::MAX })
+        let longest = cx.settings.limits.batched_bytes.min(cx.vote_limit);
+        longest.min(if self.is_slowed { self.usual_len } else { u64::MAX })
     }
 
     pub(super) const fn cookie(&self) -> &PrimaryCookie {

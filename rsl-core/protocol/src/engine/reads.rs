@@ -24,8 +24,6 @@ use super::proposer::Proposer;
 use crate::types::{Ballot, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, Named, StatusResponse};
 
-/// The most rounds whose decree has not passed yet.
-const MAX_ROUNDS: usize = 64;
 /// If the members that were asked first have not answered within this time, all are asked.
 const FIRST_CHOICE: Duration = Duration::from_millis(4);
 /// One in so many questions goes to all members at once, because another one may have become the quickest.
@@ -142,6 +140,10 @@ impl ReadIndex {
         }
     }
 
+    fn is_full(&self, cx: &Context) -> bool {
+        self.rounds.len() >= cx.settings.limits.read_rounds
+    }
+
     /// Repeats the questions that still need an answer of this member.
     pub(super) fn ask_again(&self, cx: &Context, out: &mut Emitter, member: MemberId) {
         let is_open = |round: &Round| {
@@ -167,7 +169,7 @@ impl ReadIndex {
     fn may_ask(&self, cx: &Context) -> bool {
         let is_open =
             self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
-        follows_votes(cx) && self.waiting.is_some() && !is_open && self.rounds.len() < MAX_ROUNDS
+        follows_votes(cx) && self.waiting.is_some() && !is_open && !self.is_full(cx)
     }
 
     fn query_is_due(&self, cx: &Context) -> bool {

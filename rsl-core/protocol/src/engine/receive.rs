@@ -369,7 +369,9 @@ impl Engine {
                 self.on_heartbeat_response(sender, &response)
             }
             Named::Forward(_, batch) if self.cx.role == Role::Primary => {
-                if let Some(receipt) = self.proposer.on_forward(&self.cx, sender, batch) {
+                if !self.proposer.has_room_for_run(&self.cx, sender, batch.id.run) {
+                    self.renew_term(sender);
+                } else if let Some(receipt) = self.proposer.on_forward(&self.cx, sender, batch) {
                     self.out.send(&self.cx, Destination::Peer(sender), receipt);
                 }
             }

@@ -62,6 +62,23 @@ impl<K: Ord> LogLimit<K> {
     }
 }
 
+/// A [`LogLimit`] for each topic, so that many causes of one line silence no other line. The topics must come from a fixed list.
+#[derive(Clone, Debug)]
+pub struct TopicLimits<T, K>(BTreeMap<T, LogLimit<K>>);
+
+impl<T, K> Default for TopicLimits<T, K> {
+    fn default() -> TopicLimits<T, K> {
+        TopicLimits(BTreeMap::new())
+    }
+}
+
+impl<T: Ord, K: Ord> TopicLimits<T, K> {
+    /// See [`LogLimit::allows`].
+    pub fn allows(&mut self, now: Instant, (topic, key): (T, K)) -> Option<u64> {
+        self.0.entry(topic).or_default().allows(now, key)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,6 +98,14 @@ mod tests {
         assert_eq!(limit.allows(at(130), "b"), Some(0), "another cause is told at once");
         assert_eq!(limit.allows(at(160), "a"), Some(60));
         assert_eq!(limit.allows(at(220), "a"), Some(0));
+    }
+
+    /// [HARD-101]
+    #[test]
+    fn many_causes_of_one_line_silence_no_other() {
+        let mut limits = TopicLimits::default();
+        assert_eq!((0..1000).filter_map(|peer| limits.allows(at(100), ("refusal", peer))).count(), MAX_KEYS);
+        assert_eq!(limits.allows(at(100), ("lost files", 0)), Some(0));
     }
 
     /// A peer that causes new keys all the time gets no more lines and no more memory [HARD-101].

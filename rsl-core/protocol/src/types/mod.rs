@@ -16,7 +16,7 @@ pub use ballot::{Ballot, Position};
 pub use command::{CommandPosition, PositionError};
 pub use decree::Decree;
 pub use identity::{DirectoryId, Fork, IdentifierError, SetClaim, SetId, SetProposal};
-pub use log_limit::LogLimit;
+pub use log_limit::{LogLimit, TopicLimits};
 pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
 pub use members::{
     Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, NON_VOTING, Node,

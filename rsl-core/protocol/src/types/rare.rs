@@ -89,6 +89,8 @@ branches! {
     Throttled,
     /// A primary prepares in place above the promise of a member.
     Outbid,
+    /// A primary prepares in place, because its term has no room for another run of a member.
+    TermRenewed,
     /// A primary whose execution has fallen behind hands over to a member that has kept up.
     BacklogHandedOver,
     /// A primary changes the members on the way to the wanted ones.

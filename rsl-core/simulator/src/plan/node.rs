@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use super::limits::limits;
 use super::{Fault, Plan};
 use crate::rng::Rng;
+use rsl_core_protocol::engine::Limits;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct NodePlan {
@@ -21,6 +23,7 @@ pub(crate) struct NodePlan {
     pub(crate) waits_for_all_founders: bool,
     /// The operator swaps legacy members to this library and back. That needs pipelining off, because version 7 prevents the way back.
     pub(crate) swaps: bool,
+    pub(crate) limits: Limits,
 }
 
 impl Plan {
@@ -43,12 +46,13 @@ impl Plan {
             skips_batching: rng.chance(500),
             waits_for_all_founders: rng.chance(150) && self.liar.is_none(),
             swaps: false,
+            limits: limits(self.seed),
             applies_on_loop: false,
             spreads_primaries: false,
         };
         self.node.swaps = has_legacy && !self.node.pipelining && rng.chance(600);
         self.node.applies_on_loop = rng.chance(300);
         self.node.spreads_primaries = rng.chance(150) && self.preferred.is_none();
-        self
+        self.with_churn()
     }
 }

@@ -14,7 +14,7 @@ use crate::node::context::Context;
 use crate::node::member::Member;
 use crate::node::peers::probe;
 use crate::node::{Action, Mark, Observation};
-use crate::types::{Decree, Instant, MemberId};
+use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{
     Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement, StatusResponse,
 };
@@ -36,6 +36,10 @@ impl Refusals {
     /// Allows one more refusal on each connection.
     pub(crate) fn forget_told(&mut self) {
         self.told.clear();
+    }
+
+    pub(crate) fn enter(&mut self, members: &MemberSet) {
+        self.unheard.retain(|member| members.contains(*member));
     }
 
     /// Whether to drop an outgoing invitation, because this replica is a duplicate of a member that runs elsewhere. An empty member would
@@ -429,7 +433,7 @@ impl Member {
         match (&message, announcement) {
             _ if cx.state.differs() => return self.answer_only(cx, from, &message),
             (Message::Join(join), Some(announcement)) => {
-                self.inviters.note(&cx.state, &from, join, announcement)
+                self.inviters.note(&cx.state, &from, join, announcement, &cx.settings.engine.limits)
             }
             _ if message.kind() == Kind::Receipt => self.links.moved(now, member),
             _ => {}

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::engine::{AppendSeq, Destination, Outbox};
+use crate::engine::{AppendSeq, Destination, Limits, Outbox};
 use crate::format;
 use crate::shared::Progress;
 use crate::types::Decree;
@@ -21,6 +21,10 @@ pub(crate) struct Appends {
 }
 
 impl Appends {
+    pub(crate) fn new(limits: Limits) -> Appends {
+        Appends { outbox: Outbox::with_limits(limits), ..Appends::default() }
+    }
+
     /// Whether records are on their way to the disk.
     pub(crate) fn are_pending(&self) -> bool {
         self.durable < self.last

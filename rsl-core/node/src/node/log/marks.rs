@@ -4,14 +4,11 @@
 
 use std::{io, mem};
 
-use crate::engine::Consensus;
+use crate::engine::{Consensus, Limits};
 use crate::files::Files;
 use crate::format::Repairs;
 use crate::node::Action;
 use crate::types::Position;
-
-/// The maximum number of actions that wait while a disk hangs. Further messages are dropped, as the network might drop them.
-const MAX_HELD: usize = 1024;
 
 /// A change of one of the directory's small files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,11 +64,12 @@ pub(crate) struct Marks {
     due: Vec<Mark>,
     unwritten: usize,
     held: Vec<Action>,
+    limits: Limits,
 }
 
 impl Marks {
-    pub(crate) fn new(return_mark: Option<Position>) -> Marks {
-        Marks { return_mark, ..Marks::default() }
+    pub(crate) fn new(return_mark: Option<Position>, limits: Limits) -> Marks {
+        Marks { return_mark, limits, ..Marks::default() }
     }
 
     pub(crate) fn order(&mut self, mark: Mark) {
@@ -101,7 +99,7 @@ impl Marks {
             for action in actions.extract_if(.., |action| action.follows_marks()) {
                 let is_losable = matches!(action, Action::Send(..) | Action::Flush | Action::Observe(_));
                 let is_repeated = matches!((self.held.last(), &action), (Some(Action::Flush), Action::Flush));
-                if !is_repeated && (self.held.len() < MAX_HELD || !is_losable) {
+                if !is_repeated && (self.held.len() < self.limits.held_messages || !is_losable) {
                     self.held.push(action);
                 }
             }

@@ -3,15 +3,12 @@
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 
-use crate::engine::{CheckpointInfo, Origin};
+use crate::engine::{CheckpointInfo, Limits, Origin};
 use crate::files::Files;
 use crate::shared::NodeState;
 use crate::storage::OpenMode;
 use crate::types::{Ballot, Decree, MemberId, Node, ProtocolVersion};
 use crate::wire::{Announcement, Header, Join, LogRange, Message};
-
-/// The maximum number of inviters that are remembered.
-const MAX_INVITERS: usize = 16;
 
 /// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, the removed members
 /// may be the only ones with a state. They keep inviting the new members until those have committed an entry.
@@ -25,6 +22,7 @@ impl Inviters {
         from: &Origin,
         join: &Join,
         announcement: &Announcement,
+        limits: &Limits,
     ) {
         let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
         // Without a set identity, this replica recognizes a member of its checkpoint like a peer: by id and address.
@@ -36,7 +34,7 @@ impl Inviters {
         };
         if state.progress.lacks_state() && is_of_this_set && !self.0.contains(&port) {
             self.0.push_front(port);
-            self.0.truncate(MAX_INVITERS);
+            self.0.truncate(limits.non_members);
         }
     }
 

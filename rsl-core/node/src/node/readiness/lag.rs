@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::engine::Limits;
 use crate::types::{Decree, Instant};
 
-/// The time between two marks, and their largest number.
+/// The time between two marks.
 const MARK_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_MARKS: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
@@ -15,9 +15,14 @@ pub(crate) struct Lag {
     marks: VecDeque<(Decree, Instant)>,
     /// The committed decree when the replica became primary or secondary. The decrees up to it were learned, and may be of any age.
     learned: Decree,
+    limits: Limits,
 }
 
 impl Lag {
+    pub(crate) fn new(limits: Limits) -> Lag {
+        Lag { limits, ..Lag::default() }
+    }
+
     /// Notes the progress after a turn. `follows`: the replica was primary or secondary before it.
     pub(crate) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
         if !follows {
@@ -26,7 +31,7 @@ impl Lag {
         while self.marks.pop_front_if(|(decree, _)| *decree <= executed).is_some() {}
         let is_due =
             self.marks.back().is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= MARK_INTERVAL);
-        if passed > executed && is_due && self.marks.len() < MAX_MARKS {
+        if passed > executed && is_due && self.marks.len() < self.limits.lag_marks {
             self.marks.push_back((passed, now));
         }
     }

@@ -78,7 +78,7 @@ fn changes_of_the_members_count_except_beside_earlier_releases() {
 #[test]
 fn every_entry_that_can_be_read_back_is_checked() {
     let mut history = new(5000, 0);
-    history.trim(Decree(1001));
+    history.trim(Decree(1001), &Limits::DEFAULT);
     for decree in 1001..=5000 {
         assert!(
             history.contradicts(&request(decree, "odd")) && !history.contradicts(&request(decree, "usual"))

@@ -4,9 +4,6 @@ use super::Answer;
 use crate::engine::context::Context;
 use crate::types::{Instant, MemberId};
 
-/// So many are remembered. Inviters need not be members.
-const MAX_SILENT: usize = 64;
-
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
     /// Those whose last transfer has ended so, the latest last, and until when each is avoided.
@@ -38,7 +35,11 @@ impl SilentSources {
         self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
         self.members.push((member, until));
         self.added_at = Some(cx.now);
-        self.members.drain(..self.members.len().saturating_sub(MAX_SILENT));
+        // Inviters need not be members.
+        let is_other = |(silent, _): &(MemberId, Instant)| !cx.peers.contains_key(silent);
+        let others = self.members.iter().filter(|known| is_other(known)).count();
+        let excess = others.saturating_sub(cx.settings.limits.non_members);
+        self.members.extract_if(.., |known| is_other(known)).take(excess).for_each(drop);
     }
 
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {

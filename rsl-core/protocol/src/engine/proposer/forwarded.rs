@@ -7,13 +7,11 @@ use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named};
 
-/// The most runs of members that forward in one term.
-const MAX_RUNS: usize = 1 << 16;
-
 /// A batch of this length is confirmed at once, because its vote may have to wait, and its sender would send it again.
 const LONG_BATCH: u64 = 64 << 10;
 
-/// The number of the last batch that this primary has taken from each run of a member.
+/// The number of the last batch that this primary has taken from each run of a member. No run is forgotten within a term, because a
+/// late copy of its first batch would be taken again.
 #[derive(Debug, Default)]
 pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
 
@@ -47,6 +45,13 @@ impl Proposer {
         self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
     }
 
+    /// Whether this term can tell the batches of that run from those of the member's other runs.
+    pub(in crate::engine) fn has_room_for_run(&self, cx: &Context, member: MemberId, run: u64) -> bool {
+        let Taken(taken) = &self.taken;
+        taken.contains_key(&(member, run))
+            || taken.range((member, 0)..=(member, u64::MAX)).count() < cx.settings.limits.forwarding_runs
+    }
+
     /// Queues a batch if it is the next one of its sender. Returns the answer, if one is due before the vote.
     pub(in crate::engine) fn on_forward(
         &mut self,
@@ -63,7 +68,7 @@ impl Proposer {
             }
             return Some(Named::ForwardRepeated(cx.term_header(), BatchId { number: last, ..id }));
         }
-        if id.number > last + 1 || !self.takes_writes(cx) || (last == 0 && taken.len() >= MAX_RUNS) {
+        if id.number > last + 1 || !self.takes_writes(cx) {
             return None;
         }
         let envelope = envelope_len(cx.version, &self.cookie);

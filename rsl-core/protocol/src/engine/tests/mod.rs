@@ -10,6 +10,7 @@ mod first_decree;
 mod harness;
 mod leadership;
 mod learner;
+mod limits;
 mod linked_learning;
 mod logging;
 mod membership;

@@ -1,0 +1,61 @@
+//! Small limits, and the faults that fill tables: a run is too short to reach the limits that ship.
+
+use std::time::Duration;
+
+use super::{Fault, Plan};
+use crate::disk::Crash;
+use crate::rng::Rng;
+use rsl_core_protocol::engine::Limits;
+
+/// Half of the runs have the limits that ship. In the others, each limit stays or lies anywhere from its least value to its default.
+pub(super) fn limits(seed: u64) -> Limits {
+    let (rng, mut limits) = (&mut Rng::new(seed, 83), Limits::DEFAULT);
+    if rng.chance(500) {
+        return limits;
+    }
+    let mut shrink = |default: usize, least: usize| match rng.below(3) {
+        0 => default,
+        1 => least,
+        _ => (default >> rng.below(default.ilog2().into())).max(least),
+    };
+    limits.non_members = shrink(limits.non_members, 1);
+    limits.forwarding_runs = shrink(limits.forwarding_runs, 1);
+    limits.forwarded_bytes = shrink(limits.forwarded_bytes, 1);
+    limits.forwarded_batches = shrink(limits.forwarded_batches, 1);
+    limits.batched_bytes = shrink(usize::try_from(limits.batched_bytes).unwrap_or(usize::MAX), 1) as u64;
+    limits.unapproved_answers = shrink(limits.unapproved_answers, 1);
+    limits.held_messages = shrink(limits.held_messages, 1);
+    limits.lag_marks = shrink(limits.lag_marks, 1);
+    limits.history_hashes = shrink(limits.history_hashes, 1);
+    limits.answer_checksums = shrink(limits.answer_checksums, 1);
+    limits
+}
+
+impl Plan {
+    /// In some runs one member is in a crash loop for a while, or its connections are reset again and again.
+    pub(super) fn with_churn(mut self) -> Plan {
+        let rng = &mut Rng::new(self.seed, 84);
+        if !rng.chance(150) {
+            return self;
+        }
+        let (node, crashes) = (rng.index(self.initial), rng.chance(500));
+        let (mut at, pause) = (rng.between(Duration::ZERO, self.safety), rng.millis(100, 3_000));
+        for _ in 0..rng.below(60) {
+            let fault = if crashes {
+                Fault::Crash {
+                    node,
+                    crash: Crash::Kill,
+                    fuse: None,
+                    down: rng.between(pause / 10, pause / 2),
+                }
+            } else {
+                Fault::Reset { a: node, b: rng.index(self.initial), late: rng.chance(500) }
+            };
+            let is_itself = matches!(fault, Fault::Reset { a, b, .. } if a == b);
+            self.faults.extend((at < self.safety && !is_itself).then_some((at, fault)));
+            at += rng.between(pause / 2, pause);
+        }
+        self.faults.sort_by_key(|(at, _)| *at);
+        self
+    }
+}
