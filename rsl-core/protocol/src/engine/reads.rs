@@ -110,6 +110,7 @@ impl ReadIndex {
         if self.waiting.is_none() && self.rounds.is_empty() {
             return;
         }
+        let was_full = self.is_full(cx);
         if self.may_ask(cx) && self.query_is_due(cx) {
             self.start_round(cx, out, proposer);
         }
@@ -137,6 +138,10 @@ impl ReadIndex {
             |(number, round): (&u64, &mut Round)| round.widens_at.take_if(|at| *at <= now).map(|_| *number);
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
             send_query(cx, out, number, Destination::AllPeers);
+        }
+        // The reads that have waited for room need no further turn.
+        if was_full && !self.is_full(cx) {
+            self.run(cx, out, proposer);
         }
     }
 

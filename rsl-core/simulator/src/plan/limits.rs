@@ -23,6 +23,7 @@ pub(super) fn limits(seed: u64) -> Limits {
     limits.forwarded_bytes = shrink(limits.forwarded_bytes, 1);
     limits.forwarded_batches = shrink(limits.forwarded_batches, 1);
     limits.batched_bytes = shrink(usize::try_from(limits.batched_bytes).unwrap_or(usize::MAX), 1) as u64;
+    limits.read_rounds = shrink(limits.read_rounds, 1);
     limits.unapproved_answers = shrink(limits.unapproved_answers, 1);
     limits.held_messages = shrink(limits.held_messages, 1);
     limits.lag_marks = shrink(limits.lag_marks, 1);
