@@ -2,52 +2,95 @@
 //! or notification are string literals, so services queue the pointers.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CStr;
 
 use parking_lot::Mutex;
 
 use crate::fatal::c_text;
+use crate::log::Entry;
 
-/// The bytes that are kept. The library's fixed texts need a small part of that; a few titles contain values.
-const LIMIT: usize = 1 << 20;
+/// The bytes of different titles that are kept for one line of the source. Most lines have one title, but some put values into it.
+const BYTES_PER_LINE: usize = 64 << 10;
+/// The title of an entry whose own one cannot be kept.
+const SUBSTITUTE: &CStr = c"see the text of this entry";
+
+static TEXTS: Mutex<Texts> = Mutex::new(Texts::new());
 
 struct Texts {
     kept: BTreeSet<&'static CStr>,
-    bytes: usize,
+    /// The bytes that the titles of each file and line have taken.
+    used: BTreeMap<(&'static str, u32), usize>,
 }
 
 impl Texts {
-    fn keep(&mut self, text: &str) -> Cow<'static, CStr> {
-        let text = c_text(text);
-        if let Some(kept) = self.kept.get(&*text) {
-            return Cow::Borrowed(*kept);
+    const fn new() -> Texts {
+        Texts { kept: BTreeSet::new(), used: BTreeMap::new() }
+    }
+
+    fn keep(&mut self, text: &CStr) -> &'static CStr {
+        if let Some(kept) = self.kept.get(text) {
+            return kept;
         }
-        if self.bytes + text.count_bytes() > LIMIT {
-            return Cow::Owned(text);
-        }
-        self.bytes += text.count_bytes();
-        let kept = Box::leak(text.into_boxed_c_str());
+        let kept = Box::leak(Box::from(text));
         self.kept.insert(kept);
-        Cow::Borrowed(kept)
+        kept
+    }
+
+    fn title_and_text<'a>(&mut self, entry: &'a Entry) -> (&'static CStr, Cow<'a, str>) {
+        let (title, used) = (c_text(&entry.title), self.used.entry((entry.file, entry.line)).or_default());
+        if !self.kept.contains(&*title) {
+            if *used + title.count_bytes() > BYTES_PER_LINE {
+                let text = format!("title=\"{}\" {}", entry.title.replace('"', "'"), entry.text);
+                return (SUBSTITUTE, text.trim_end().to_owned().into());
+            }
+            *used += title.count_bytes();
+        }
+        (self.keep(&title), Cow::from(&entry.text))
     }
 }
 
-/// The text, valid as long as the process lives. After [`LIMIT`] bytes of different texts, a new one lives as long as the result.
-pub(crate) fn lasting(text: &str) -> Cow<'static, CStr> {
-    static TEXTS: Mutex<Texts> = Mutex::new(Texts { kept: BTreeSet::new(), bytes: 0 });
-    TEXTS.lock().keep(text)
+/// The text, valid as long as the process lives. It must be one of a fixed number, such as the name of a source file.
+pub(crate) fn lasting(text: &str) -> &'static CStr {
+    TEXTS.lock().keep(&c_text(text))
+}
+
+/// A title that is valid as long as the process lives, and the text that goes with it. When a line of the source has had too many
+/// different titles, its further ones move into the text [API-113].
+pub(crate) fn title_and_text(entry: &Entry) -> (&'static CStr, Cow<'_, str>) {
+    TEXTS.lock().title_and_text(entry)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn entry(line: u32, title: String) -> Entry {
+        Entry {
+            level: 0,
+            log_id: 0,
+            file: "a.rs",
+            function: String::new(),
+            line,
+            title,
+            text: "a=\"1\"".into(),
+        }
+    }
+
+    /// [API-113]
     #[test]
-    fn each_text_is_kept_once_up_to_the_limit() {
-        let mut texts = Texts { kept: BTreeSet::new(), bytes: LIMIT - 6 };
-        let first = texts.keep("title").as_ptr();
-        assert!(matches!(texts.keep("other"), Cow::Owned(text) if *text == *c"other"));
-        assert!(matches!(texts.keep("title"), Cow::Borrowed(text) if text.as_ptr() == first));
+    fn titles_with_values_take_bounded_memory_and_no_other_title() {
+        let mut texts = Texts::new();
+        let counted =
+            |count: usize| entry(1, format!("{count} connections to the \"packet\" port were closed"));
+        let first = texts.title_and_text(&counted(0)).0;
+        for count in 1..30_000 {
+            texts.title_and_text(&counted(count));
+        }
+        assert!(texts.kept.iter().map(|kept| kept.count_bytes()).sum::<usize>() <= BYTES_PER_LINE);
+        let moved = "title=\"30000 connections to the 'packet' port were closed\" a=\"1\"";
+        assert_eq!(texts.title_and_text(&counted(30_000)), (SUBSTITUTE, moved.into()));
+        assert_eq!(texts.title_and_text(&counted(0)).0.as_ptr(), first.as_ptr());
+        assert_eq!(texts.title_and_text(&entry(2, "role".into())), (c"role", "a=\"1\"".into()));
     }
 }

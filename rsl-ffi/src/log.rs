@@ -1,7 +1,7 @@
 //! Log entries of the library: to the application, to files, or to standard error; and notifications.
 
 use std::cell::Cell;
-use std::ffi::c_void;
+use std::ffi::{CStr, CString, c_void};
 use std::fmt::{self, Write as _};
 use std::io;
 use std::net::SocketAddrV4;
@@ -22,7 +22,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use crate::codes::RSL_E_IO;
 use crate::fatal::c_text;
 use crate::guard::{Fail, Inside};
-use crate::lasting::lasting;
+use crate::lasting::{lasting, title_and_text};
 use crate::log_files::{Line, LogFiles};
 use crate::replicated::logs as replica_logs;
 use crate::standard::error_line;
@@ -175,7 +175,7 @@ pub(crate) fn remove_notify(address: usize) -> bool {
 
 /// Tells the application what operators must see [API-112].
 pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
-    notify_with(level, log_id, title, None);
+    notify_with(level, log_id, || (lasting(&Escaped(title).to_string()), None));
 }
 
 /// Logs a warning that must be seen although nobody may read the log.
@@ -192,12 +192,12 @@ pub(crate) fn notify_warnings(yes: bool) {
     tracing::callsite::rebuild_interest_cache();
 }
 
-fn notify_with(level: i32, log_id: i32, title: &str, message: Option<&str>) {
+/// `texts` returns the title and the message. It runs only if somebody listens.
+fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, Option<CString>)) {
     let (_notifying, of_thread) = crate::domains::notifying();
     let (notify, context) = *NOTIFY.read();
     if let Some(notify) = of_thread.or(notify) {
-        let title = lasting(&Escaped(title).to_string());
-        let message = message.map(c_text);
+        let (title, message) = texts();
         let message = message.as_ref().map_or(std::ptr::null(), |text| text.as_ptr());
         let _inside = Inside::enter();
         // SAFETY: as `rsl_init` demands; the texts live until it returns.
@@ -214,7 +214,10 @@ fn deliver(entry: &Entry) {
     // The fatal path notifies of an assertion itself.
     let is_warning = matches!(entry.level, LEVEL_WARNING | LEVEL_ERROR | LEVEL_ALERT);
     if is_warning && NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
-        notify_with(entry.level, entry.log_id, &entry.title, Some(&entry.text));
+        notify_with(entry.level, entry.log_id, || {
+            let (title, text) = title_and_text(entry);
+            (title, Some(c_text(&text)))
+        });
     }
     LOGGING.set(false);
 }
@@ -256,16 +259,16 @@ fn to_sink(entry: &Entry) {
 
 fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
     let Some(log) = log else { return };
-    let texts = [entry.file, &entry.function, &entry.title].map(lasting);
-    let text = c_text(&entry.text);
+    let (title, text) = title_and_text(entry);
+    let text = c_text(&text);
     let record = rsl_log_record {
         struct_size: u32::try_from(size_of::<rsl_log_record>()).unwrap_or(0),
         level: entry.level,
         log_id: entry.log_id,
         line: i32::try_from(entry.line).unwrap_or(0),
-        file: texts[0].as_ptr(),
-        function: texts[1].as_ptr(),
-        title: texts[2].as_ptr(),
+        file: lasting(entry.file).as_ptr(),
+        function: lasting(&entry.function).as_ptr(),
+        title: title.as_ptr(),
         text: text.as_ptr(),
     };
     let _inside = Inside::enter();
@@ -430,7 +433,7 @@ impl Fields {
 mod tests {
     use super::*;
     use parking_lot::Mutex;
-    use std::ffi::{CStr, c_char};
+    use std::ffi::c_char;
     use std::ptr::null_mut;
 
     type Seen = Mutex<Vec<(i32, i32, String, String)>>;
