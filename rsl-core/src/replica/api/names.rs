@@ -19,11 +19,21 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// A result that nobody has taken for this long is out of date.
 const FRESH: Duration = Duration::from_secs(5);
 
+/// A look-up that nobody has asked for so long is forgotten. Its member has left, or has an address that works.
+const UNWANTED: Duration = Duration::from_secs(60);
+
 type Found = Result<Vec<IpAddr>, String>;
 
 thread_local! {
     /// The look-ups of the replica whose `resolve_node` runs on this thread. A box needs no destructor while it is absent.
     static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
+}
+
+/// A look-up whose result has not been taken.
+#[derive(Debug)]
+struct Running {
+    result: Receiver<(Found, Instant)>,
+    asked_at: Instant,
 }
 
 /// The look-ups of one replica.
@@ -32,7 +42,7 @@ pub(crate) struct LookUps {
     threads: Arc<Threads>,
     /// The address that the replica listens on. Peers know it by its address, so it calls them in the same family.
     own: IpAddr,
-    running: BTreeMap<String, Receiver<(Found, Instant)>>,
+    running: BTreeMap<String, Running>,
     #[cfg(test)]
     pretended: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that the last one has found.
@@ -104,7 +114,7 @@ impl LookUps {
         if let Some(pretended) = self.pretended.get(host) {
             return Ok(pretended.clone());
         }
-        let earlier = self.running.get(host).map(|running| running.recv_timeout(Duration::ZERO));
+        let earlier = self.poll(host, Instant::now());
         let result = match earlier {
             Some(Ok((_, at))) if at.elapsed() >= FRESH => self.start(host)?,
             Some(result) => result,
@@ -116,6 +126,14 @@ impl LookUps {
         result.map_or_else(|_| Err("the name server has not answered yet".to_owned()), |(found, _)| found)
     }
 
+    /// The result of an earlier look-up of this name, if there is such a look-up.
+    fn poll(&mut self, host: &str, now: Instant) -> Option<Result<(Found, Instant), RecvTimeoutError>> {
+        self.running.retain(|_, running| now.duration_since(running.asked_at) < UNWANTED);
+        let running = self.running.get_mut(host)?;
+        running.asked_at = now;
+        Some(running.result.recv_timeout(Duration::ZERO))
+    }
+
     fn start(&mut self, host: &str) -> Result<Result<(Found, Instant), RecvTimeoutError>, String> {
         let ((sender, receiver), name) = (mpsc::channel(), host.to_owned());
         // The replica may have ended by then.
@@ -123,7 +141,7 @@ impl LookUps {
         let thread = std::thread::Builder::new().name("rsl name".to_owned());
         self.threads.start(thread, body).map_err(|error| format!("no thread to look it up: {error}"))?;
         let result = receiver.recv_timeout(LOOKUP_TIMEOUT);
-        self.running.insert(host.to_owned(), receiver);
+        self.running.insert(host.to_owned(), Running { result: receiver, asked_at: Instant::now() });
         Ok(result)
     }
 }
@@ -150,4 +168,27 @@ pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
 
 fn internal(found: Vec<IpAddr>) -> Vec<Ipv4Addr> {
     found.into_iter().filter(|ip| !ip.is_unspecified()).map(stand_in).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_look_up_lasts_as_long_as_somebody_asks_for_it() {
+        let (mut look_ups, start) =
+            (LookUps::new(&Arc::default(), Ipv4Addr::LOCALHOST.into()), Instant::now());
+        let _senders = ["present", "left"].map(|host| {
+            let (sender, result) = mpsc::channel();
+            look_ups.running.insert(host.to_owned(), Running { result, asked_at: start });
+            sender
+        });
+        for halves in 1..=4 {
+            assert_eq!(
+                look_ups.poll("present", start + UNWANTED / 2 * halves),
+                Some(Err(RecvTimeoutError::Timeout))
+            );
+        }
+        assert_eq!(look_ups.running.keys().collect::<Vec<_>>(), ["present"]);
+    }
 }
