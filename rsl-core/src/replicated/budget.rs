@@ -101,3 +101,23 @@ impl Budget {
         taken.map(|_| Share(self, size)).map_err(|_| WriteError::Busy)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_share_the_limit_and_a_lone_one_may_be_as_large_as_a_command() {
+        let (budget, short, long) = (Budget::new(200, 1000), vec![0_u8; 36], vec![0_u8; 1000]);
+        let shares = [budget.take([&short]).unwrap(), budget.take([&short]).unwrap()];
+        assert!(matches!(budget.take([&()]), Err(WriteError::Busy)));
+        assert!(matches!(budget.check([0]), Err(WriteError::Busy)));
+        drop(shares);
+        drop(budget.take([&long]).unwrap());
+        drop(budget.take([&short; 10]).unwrap());
+        assert!(matches!(budget.take([&vec![0_u8; 1001]]), Err(WriteError::Invalid(_))));
+        assert!(matches!(budget.take(std::iter::repeat(&short)), Err(WriteError::Invalid(_))));
+        assert!(matches!(budget.check([u64::MAX]), Err(WriteError::Invalid(_))));
+        assert_eq!(budget.taken.load(Ordering::Relaxed), 0);
+    }
+}

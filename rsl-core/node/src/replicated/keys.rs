@@ -186,6 +186,25 @@ mod tests {
         assert_eq!((keys.known.len(), keys.unanswered.len(), keys.answer_bytes), (1, 0, 5));
     }
 
+    /// The right time is 1000, and the request has the time of a slow clock [V7-62].
+    #[test]
+    fn a_slow_clock_neither_ends_nor_prolongs_a_key() {
+        for of_set in [0, 100, 500, 1000] {
+            let (mut keys, written) = (Keys::default(), Time(100));
+            let request = (key(1).0.written_at(written, Time(1000), Time(of_set)), 7);
+            let time = written.max(Time(of_set));
+            assert_eq!(keys.find(request, written, time), None, "{of_set}");
+            keys.remember(request, time, Some(b"one"));
+            assert_eq!(keys.find(key(1), Time(1009), Time(1009)), Some(Ok(&b"one"[..])), "{of_set}");
+            assert_eq!(keys.find(key(1), Time(1010), Time(1010)), None, "{of_set}");
+            assert_eq!(keys.find(request, written, Time(1010)), Some(Err(NoAnswer::KeyExpired)), "{of_set}");
+        }
+        // Without a doubt about the time, the key stays as it is.
+        for of_set in [0, 100, 9000] {
+            assert_eq!(key(1).0.written_at(Time(100), Time(100), Time(of_set)), key(1).0);
+        }
+    }
+
     #[test]
     fn a_reset_of_the_time_neither_ends_nor_prolongs_a_key() {
         let mut keys = Keys::default();

@@ -131,4 +131,29 @@ mod tests {
         assert_eq!(time(9000, &[100, 90, 9000], 0, 2), Some(102));
         assert_eq!([time(7, &[], 1, 1), time(7, &[100], 2, 2)], [Some(7); 2]);
     }
+
+    /// [V7-62]
+    #[test]
+    fn the_latest_clock_is_no_slow_one_and_after_an_agreement_no_fast_one() {
+        let among = |latest: &mut LatestClock, clocks: &[i128], quorum, seconds| {
+            let clocks = clocks.iter().map(|seconds| Offset(seconds * 1_000_000)).collect();
+            latest.among(clocks, quorum, Instant(0) + Duration::from_secs(seconds)).unwrap().0 / 1_000_000
+        };
+        for (clocks, quorum, latest) in [
+            (&[100, 1][..], 2, 100),
+            (&[100, 9000], 2, 9000),
+            (&[1, 100, 9000], 2, 100),
+            (&[1, 1, 100], 3, 100),
+            (&[9000, 1, 100, 100], 3, 100),
+            (&[1, 100], 3, 100),
+        ] {
+            assert_eq!(among(&mut LatestClock::default(), clocks, quorum, 0), latest, "{clocks:?}");
+        }
+        let mut latest = LatestClock::default();
+        assert_eq!(among(&mut latest, &[100, 100, 9000], 2, 0), 100);
+        assert_eq!(among(&mut latest, &[100, 9000], 2, 80), 110);
+        // A delayed report looks like a slow clock, and leaves no trace.
+        assert_eq!([[1, 70], [1, 100]].map(|clocks| among(&mut latest, &clocks, 2, 80)), [70, 100]);
+        assert_eq!(among(&mut latest, &[9000, 9000], 2, 80), 9000);
+    }
 }

@@ -210,3 +210,17 @@ pub(super) fn run(programs: &[Program; 3], percent: u32) -> Result<()> {
     ensure!(grown.is_empty(), "these have grown:\n{}", grown.join("\n"));
     Ok(std::fs::remove_dir_all(directory)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steady_growth_is_found_and_a_peak_is_not() {
+        let of = |descriptors: [u64; 10]| {
+            growth(&descriptors.map(|count| [[0, count, 0, 0, 0, 0], [0; 6], [0; 6]]))
+        };
+        assert!(of([9, 20, 21, 20, 90, 20, 20, 20, 23, 90]).is_empty());
+        assert!(of([20, 21, 22, 23, 24, 25, 26, 27, 28, 29])[0].starts_with("member 0, descriptors"));
+    }
+}
