@@ -154,11 +154,11 @@ impl Plan {
             service.has_digest |= flaw != Flaw::SavesWhatNobodyLoads;
             (service.has_versions, service.changes_digest, service.saves_like_ported) = (false, false, false);
         }
-        if self.initial > 1 && keeps_members && is_timed && rng.chance(500) {
+        if self.initial > 1 && keeps_members && rng.chance(500) {
             service.bad_clock = Some(node);
             for _ in 0..4 {
                 let (at, lasts) = (rng.between(Duration::ZERO, self.safety), rng.any_scale(self.safety));
-                self.faults.push((at, Fault::WrongClock { ahead: rng.chance(800), lasts }));
+                self.faults.push((at, Fault::WrongClock { ahead: rng.chance(500), lasts }));
             }
             self.faults.sort_by_key(|(at, _)| *at);
         }
