@@ -242,6 +242,7 @@ impl World<'_> {
     fn check(&mut self, end: End, calls: Vec<Call>) -> Check {
         for call in calls {
             self.checker.called(end.node, &call)?;
+            self.watch_call(end, &call)?;
             match call {
                 Call::Loaded(_) => {}
                 Call::Answered(vote, cookies, _) => self.answered(end, &vote, &cookies)?,
@@ -327,6 +328,7 @@ impl World<'_> {
         let gives_way =
             |process: &Process| process.state.order.lock().stands_at_save() || process.state.differs();
         let may_fail = may_fail
+            || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))
             || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))
             || known.build.flaw.is_some()
             || ((self.course.is_open() || known.has_refused)

@@ -28,7 +28,11 @@ impl World<'_> {
     }
 
     pub(super) fn start(&mut self, node: usize) -> Check {
-        if self.nodes[node].process.is_some() || self.absent.contains(&node) || self.is_loading(node) {
+        let is_off = !self.nodes[node].is_used || self.nodes[node].is_stopped || self.absent.contains(&node);
+        if is_off || self.network.addresses.is_taken(node) {
+            self.nodes[node].loaded_at = None;
+            return Ok(());
+        } else if self.is_loading(node) {
             return Ok(());
         }
         self.count_deleted_files(node);
@@ -48,7 +52,7 @@ impl World<'_> {
         self.upgrade_service(node);
         let is_legacy = self.is_legacy(node);
         let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
-        let is_listed = self.gets_founding_list(node);
+        let is_listed = self.is_mixed_up() || self.gets_founding_list(node);
         let known = &mut self.nodes[node];
         known.disk.set_now(self.now.since(Instant(0)));
         // No power failure during a legacy restart: the legacy library would lose the records that it had begun to overwrite [HARD-371].
@@ -74,6 +78,7 @@ impl World<'_> {
         }
         let start = Start {
             node,
+            member: self.network.addresses.of(node),
             plan: &self.plan,
             is_legacy,
             version: known.version,
@@ -85,7 +90,7 @@ impl World<'_> {
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
             refused_loads,
-            is_listed,
+            list: known.list.as_deref().filter(|_| is_listed),
             has_suffered: known.has_suffered,
             standing: known.standing,
             now: self.now,
@@ -110,6 +115,9 @@ impl World<'_> {
                 (known.is_stranded, known.needs_progress) = (false, false);
                 known.process = Some(process);
                 self.counts.starts += 1;
+                self.network.addresses.set_listening(node, true);
+                self.account_for_start(node);
+                self.check_set(node)?;
                 self.review_witnesses();
                 self.note_start_of_release(node);
                 self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
@@ -122,12 +130,7 @@ impl World<'_> {
                 self.work(end)?;
                 self.watch_alarm(end);
                 self.wake(end, self.now);
-                for other in (0..self.nodes.len()).filter(|other| *other != node) {
-                    let pause = self.rng.between(Duration::ZERO, MAX_RECONNECT_DELAY);
-                    self.end(other)
-                        .into_iter()
-                        .for_each(|other| self.after(pause, Event::Greet(other, node)));
-                }
+                self.announce_start(node);
                 Ok(())
             }
             Err(NoStart::Disk) => {
@@ -141,7 +144,7 @@ impl World<'_> {
                 Ok(())
             }
             Err(NoStart::Refused(text)) => {
-                self.trace.note(self.now, &[23, node as u64], || text);
+                self.trace.note(self.now, &[23, node as u64], || text.clone());
                 self.counts.refused += 1;
                 let known = &mut self.nodes[node];
                 known.disk.disarm();
@@ -150,6 +153,8 @@ impl World<'_> {
                     if !known.disk.repair() {
                         known.standing = Standing::Lost;
                     }
+                } else if !fails_to_load && self.is_mixed_up() {
+                    self.explain_refusal(node, text)?;
                 } else if !fails_to_load && self.would_notice_wipe(node) {
                     self.wipe(node);
                 } else if !fails_to_load {
@@ -183,6 +188,14 @@ impl World<'_> {
                 Ok(())
             }
             Err(NoStart::Violation(violation)) => Err(violation),
+        }
+    }
+
+    /// The other replicas connect to a machine that has begun to listen.
+    pub(super) fn announce_start(&mut self, node: usize) {
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            let pause = self.rng.between(Duration::ZERO, MAX_RECONNECT_DELAY);
+            self.end(other).into_iter().for_each(|other| self.after(pause, Event::Greet(other, node)));
         }
     }
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
+use super::belonging::Histories;
 use super::history::{History, Key, value_of};
 use super::machine::Call;
 use super::plan::member;
@@ -63,6 +64,8 @@ struct Facts {
     held: (Position, u64),
     /// Values of the votes of this replica by position.
     values: BTreeMap<(Decree, Ballot), u64>,
+    /// The durable votes that are linked to the one before, each with its configuration.
+    linked: BTreeMap<(Decree, Ballot), u32>,
     /// The highest ballot that the replica has promised or acknowledged.
     spoken: Ballot,
     /// The newest vote that the replica has acknowledged, whether that vote was linked, and its configuration.
@@ -90,6 +93,7 @@ impl Facts {
         if vote.is_linked() {
             // A linked vote replaces all votes from its decree on.
             self.kept.split_off(&(vote.decree(), Ballot::EMPTY));
+            self.linked.insert((vote.decree(), vote.ballot()), vote.header().configuration);
         }
         self.kept.insert((vote.decree(), vote.ballot()));
         self.durable.insert((vote.decree(), vote.ballot()));
@@ -100,6 +104,11 @@ impl Facts {
 #[derive(Debug)]
 pub(super) struct Checker {
     pub(super) history: History,
+    /// The tree of all states, which is kept only in a run with slips.
+    pub(super) histories: Histories,
+    has_slips: bool,
+    /// A slip has happened, so `history` stands still, and the rules that need it have ended.
+    is_mixed_up: bool,
     /// The clients of a service on the core of `Replicated`.
     pub(super) population: Population,
     facts: Vec<Facts>,
@@ -129,18 +138,34 @@ impl Checker {
         self.models[node] ^= true;
     }
 
-    pub(super) fn new(models: Vec<bool>, configuration: &Configuration, seed: u64) -> Checker {
+    pub(super) const fn is_mixed_up(&self) -> bool {
+        self.is_mixed_up
+    }
+
+    pub(super) const fn mix_up(&mut self) {
+        (self.is_mixed_up, self.population.is_audited) = (true, false);
+    }
+
+    pub(super) fn add_machine(&mut self, is_legacy: bool) {
+        self.facts.push(Facts::default());
+        self.models.push(is_legacy);
+    }
+
+    pub(super) fn new(configuration: &Configuration, seed: u64, has_slips: bool) -> Checker {
         let mut history = History::default();
         history.first_configuration(configuration.number, Arc::clone(&configuration.members));
         Checker {
             history,
+            histories: Histories::new(),
+            has_slips,
+            is_mixed_up: false,
             population: Population::new(Rng::new(seed, 16)),
-            facts: models.iter().map(|_| Facts::default()).collect(),
+            facts: Vec::new(),
             acknowledged: Vec::new(),
             refused: Vec::new(),
             aborted: 0,
             answered: Decree::ZERO,
-            models,
+            models: Vec::new(),
             doubled: 0,
             forgotten: 0,
             repaired: 0,
@@ -189,7 +214,7 @@ impl Checker {
     /// Checks a replica that tells others that its log ends at `decree`: the log must include all that was chosen with its help.
     fn speaks_for(&self, node: usize, decree: Decree) -> Check {
         let owed = self.facts[node].owed;
-        if decree < owed {
+        if decree < owed && !self.is_mixed_up {
             let text = format!("node {node} votes or answers with {decree}; {owed} was chosen with its help");
             return Err(Violation::new("HARD-395", text));
         }
@@ -217,7 +242,7 @@ impl Checker {
             let value = value_of(vote);
             facts.held = (vote.position(), value);
             facts.values.insert((vote.decree(), vote.ballot()), value);
-            if own {
+            if own && !self.is_mixed_up {
                 self.settle_sole(node, vote.header().configuration)?;
                 self.history.proposed(vote)?;
             }
@@ -271,7 +296,7 @@ impl Checker {
     fn check_entered(&mut self, node: usize) -> Check {
         let facts = &mut self.facts[node];
         let waits = self.models[node] && !facts.pending.is_empty();
-        match facts.entered.take_if(|_| !waits) {
+        match facts.entered.take_if(|_| !waits && !self.is_mixed_up) {
             Some((number, members)) => self.history.entered(number, members),
             None => Ok(()),
         }
@@ -279,7 +304,9 @@ impl Checker {
 
     fn acked(&mut self, node: usize, key: Key) -> Check {
         self.speaks_for(node, self.newest_durable(node))?;
-        self.check_return(node, key.configuration)?;
+        if !self.is_mixed_up {
+            self.check_return(node, key.configuration)?;
+        }
         let facts = &mut self.facts[node];
         (facts.has_voted, facts.owed) = (true, Decree::ZERO);
         let value = facts.values.get(&(key.decree, key.ballot)).copied();
@@ -288,13 +315,20 @@ impl Checker {
         };
         facts.acked = Position::new(key.decree, key.ballot);
         facts.acked_in = key.configuration;
-        facts.acked_linked = self.history.is_linked(&key);
+        facts.acked_linked =
+            facts.linked.contains_key(&(key.decree, key.ballot)) || self.history.is_linked(&key);
         facts.spoken = facts.spoken.max(key.ballot);
+        if self.is_mixed_up {
+            return Ok(());
+        }
         self.history.acked(member(node), key, value)
     }
 
     /// Checks a message that a replica sends.
     pub(super) fn sent(&mut self, node: usize, message: &Message) -> Check {
+        if self.is_mixed_up {
+            return self.sent_by_acceptor(node, message);
+        }
         match Named::from(message.clone()) {
             Named::Chosen(header, chosen) | Named::Heartbeat(header, Heartbeat { chosen, .. }) => {
                 return self
@@ -361,6 +395,18 @@ impl Checker {
         }
     }
 
+    /// Checks the rules of a message that concern only its sender's own log, and so hold in any history.
+    fn sent_by_acceptor(&mut self, node: usize, message: &Message) -> Check {
+        match Named::from(message.clone()) {
+            Named::VoteAccepted(header) => self.sent_vote_accepted(
+                node,
+                Key { configuration: header.configuration, decree: header.decree, ballot: header.ballot },
+            ),
+            Named::PrepareAccepted(promise) => self.sent_promise(node, &promise),
+            _ => Ok(()),
+        }
+    }
+
     /// Records the forwarded requests that a replica has given back as certainly not executed.
     pub(super) fn returned(&mut self, writes: &[(Write, Fate)]) {
         let refused = writes.iter().filter(|(_, fate)| *fate != Fate::Unknown);
@@ -369,6 +415,12 @@ impl Checker {
 
     /// Checks a node's call to its application, in a restart or afterwards: each state must match the history [PROTO-12] [PROTO-24].
     pub(super) fn called(&mut self, node: usize, call: &Call) -> Check {
+        if self.has_slips {
+            self.histories.called(node, call)?;
+        }
+        if self.is_mixed_up {
+            return Ok(());
+        }
         match call {
             Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
                 self.history.executed(vote, *digest)
@@ -483,6 +535,9 @@ impl Checker {
             return fail(format!("{decree}.codex names no members"));
         }
         let Some(digest) = digest else { return fail(format!("the state in {decree}.codex is damaged")) };
+        if self.is_mixed_up {
+            return Ok(());
+        }
         self.history.is_state_after(decree, digest).or_else(fail)
     }
 
@@ -511,7 +566,7 @@ impl Checker {
         decree: Decree,
     ) -> Check {
         let before = self.end(node, token)?;
-        if decree <= before {
+        if decree <= before && !self.is_mixed_up {
             let text =
                 format!("token {token} of node {node} is executed in {decree}, submitted after {before}");
             return Err(Violation::new("linearizability", text));
@@ -567,7 +622,7 @@ impl Checker {
         executed: Decree,
         digest: [u64; 4],
     ) -> Result<bool, Violation> {
-        if executed < self.answered {
+        if executed < self.answered || self.is_mixed_up {
             return Ok(false);
         }
         let told = self.history.is_state_after(executed, digest);
@@ -580,6 +635,9 @@ impl Checker {
     pub(super) fn finish(&self) -> Check {
         if let Some(request) = self.refused.iter().find(|request| self.history.contains_request(request)) {
             return Err(Violation::new("forwarding", format!("{request:?} is executed after its refusal")));
+        }
+        if self.is_mixed_up {
+            return Ok(());
         }
         match self.acknowledged.iter().find(|request| !self.history.contains_request(request)) {
             None => Ok(()),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::belonging::SECOND_SET_REQUEST;
 use super::checker::Violation;
 use super::network::End;
 use super::plan::member;
@@ -26,9 +27,9 @@ pub(super) enum Way {
 }
 
 impl World<'_> {
-    /// The replicas that take requests.
+    /// The replicas that take requests, without a twin and a second set.
     pub(super) fn open(&self) -> Vec<End> {
-        let nodes = self.nodes.iter().enumerate();
+        let nodes = self.nodes[..self.plan.size()].iter().enumerate();
         nodes
             .filter(|(_, node)| {
                 node.process.as_ref().is_some_and(|process| process.state.admission.is_open())
@@ -48,13 +49,21 @@ impl World<'_> {
         let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
         let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
         self.after(pause, Event::Client);
-        if !self.is_healed() && (!self.rng.chance(self.plan.writes) || self.do_clients_wait()) {
+        if !self.is_healed()
+            && (!self.rng.chance(self.plan.writes) || self.do_clients_wait() || self.now < self.quiet_until)
+        {
             return Ok(());
         }
+        self.write_at_strangers()?;
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
-        let node = self.rng.index(self.nodes.len());
+        let node = self.rng.index(self.plan.size());
         // After the healing, the clients know who the members are.
-        let is_called = !self.is_healed() || self.checker.history.members().contains(&member(node));
+        let is_called = !self.is_healed()
+            || if self.is_mixed_up() {
+                self.account.members.contains(member(node))
+            } else {
+                self.checker.history.members().contains(&member(node))
+            };
         let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node) && is_called;
         if let Some(end) = self.end(node).filter(|_| forwards) {
             let delay = self.plan.settings.election_delay;
@@ -73,6 +82,23 @@ impl World<'_> {
             let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
             let Some(request) = self.request(end, Way::MaybeOnce)? else { break };
             self.submit(end, request, grouping);
+        }
+        Ok(())
+    }
+
+    /// A twin and the members of a second set have clients of their own.
+    fn write_at_strangers(&mut self) -> Check {
+        for node in self.plan.size()..self.nodes.len() {
+            let Some(end) = self.end(node) else { continue };
+            if self.process(end).is_some_and(|process| process.state.admission.is_open()) {
+                let mut payload = self.payload();
+                if self.network.addresses.set_of(node) > 0 {
+                    payload = [SECOND_SET_REQUEST.as_bytes(), &payload].concat();
+                }
+                if let Some(request) = self.envelope(end, payload, Way::Plain)? {
+                    self.submit(end, request, Grouping::Batched);
+                }
+            }
         }
         Ok(())
     }
@@ -246,10 +272,11 @@ impl World<'_> {
 
     /// Checks the read index that a replica has found for its reads up to `last`.
     pub(super) fn index_reads(&mut self, end: End, ReadToken(last): ReadToken, decree: Decree) -> Check {
+        let is_mixed_up = self.is_mixed_up();
         let Some(process) = self.process(end) else { return Ok(()) };
         let later = process.reads.split_off(&ReadToken(last + 1));
         for seen in std::mem::replace(&mut process.reads, later).into_values() {
-            if decree < seen {
+            if decree < seen && !is_mixed_up {
                 let text = format!("node {}: a read at {decree}, when {seen} was known", end.node);
                 return Err(Violation::new("consistent reads", text));
             }
@@ -272,7 +299,9 @@ impl World<'_> {
 
     fn check_read(&self, node: usize, seen: Decree) -> Check {
         let process = self.nodes[node].process.as_ref();
-        let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
+        let Some(process) =
+            process.filter(|process| process.state.failure().is_none() && !self.is_mixed_up())
+        else {
             return Ok(());
         };
         let checked = match process.machine.view() {

@@ -147,6 +147,7 @@ impl World<'_> {
             known.written = Written::default();
         }
         self.network.ended(end);
+        self.end_contacts(node);
         if crash == Crash::Kill {
             for other in (0..self.nodes.len()).filter_map(|other| self.end(other)).collect::<Vec<_>>() {
                 let pause = self.rng.millis(0, 20);
@@ -162,7 +163,7 @@ impl World<'_> {
     /// Schedules the start of a node. Another fault may follow there, because a machine that has failed is likely to fail again.
     pub(super) fn start_after(&mut self, node: usize, down: Duration) {
         self.after(down, Event::Start(node));
-        if !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {
+        if node < self.plan.size() && !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {
             let (pause, fault) = (self.rng.any_scale(down * 2), self.rng.index(self.plan.faults.len()));
             self.after(pause, Event::Fault(fault, Some(node)));
         }

@@ -76,7 +76,7 @@ impl World<'_> {
         match examination.task {
             Task::BeReady => process.node.unready(process.clock.shows(self.now)).is_none(),
             Task::Report => {
-                let peers = process.peers.iter().filter_map(|peer| node_of(*peer));
+                let peers = process.peers.iter().filter_map(|peer| node_of(peer.id));
                 let mut peers =
                     peers.filter(|peer| !self.is_legacy(*peer) && self.nodes[*peer].process.is_some());
                 peers.all(|peer| {

@@ -29,6 +29,13 @@ impl World<'_> {
         self.counts.faults += 1;
         let now = self.now;
         match fault {
+            // The operator takes each step once, so none follows a crash.
+            Fault::Step(_) if target.is_some() => self.skip(),
+            Fault::Step(step) => return self.take_step(&step),
+            // Only the one history can tell what a new set must have, and whether a directory has never voted.
+            Fault::NewSet { .. } | Fault::RestoreOne { .. } | Fault::Vouch { .. } if self.is_mixed_up() => {
+                self.skip()
+            }
             Fault::Crash { node, crash, fuse: None, down } => self.crash(node, crash, down),
             Fault::Crash { node, fuse, .. } => {
                 if let Some(process) = &mut self.nodes[node].process {
@@ -70,7 +77,7 @@ impl World<'_> {
             Fault::Reset { a, b, late } => {
                 self.network.reset(a, b, late);
                 if let Some(end) = self.end(a).filter(|_| !self.is_legacy(a)) {
-                    self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(b))));
+                    self.report_closed(end, b);
                 }
             }
             Fault::Mute { node, others } => self.network.mute(node, &others),

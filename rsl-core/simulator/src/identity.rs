@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::checker::Violation;
 use super::network::End;
-use super::plan::member;
-use super::process::{DIRECTORY, Process};
+use super::process::DIRECTORY;
 use super::world::{Check, Event, Phase, World};
 use rsl_core_node::NodeEvent;
 use rsl_core_protocol::types::SetId;
@@ -29,9 +28,9 @@ impl World<'_> {
 
     /// Connects a replica of this library to a peer, and retries until its greeting is sent.
     pub(super) fn greet(&mut self, end: End, node: usize) {
-        let calls =
-            |process: &&mut Process| process.identity.is_some() && process.peers.contains(&member(node));
-        if self.process(end).filter(calls).is_some() && !self.connect(end, node) {
+        let calls = self.peer_at(end, node).is_some()
+            && self.process(end).is_some_and(|process| process.identity.is_some());
+        if calls && !self.connect(end, node) {
             self.after(REDIAL_INTERVAL, Event::Greet(end, node));
         }
     }
@@ -45,7 +44,9 @@ impl World<'_> {
 
     /// Compares the identity that a node announces with that of the others.
     pub(super) fn check_identity(&mut self, node: usize, settled: Option<SetId>) -> Check {
-        let Some(set) = settled.filter(|_| !self.is_restored(node)) else { return Ok(()) };
+        let Some(set) = settled.filter(|_| !self.is_restored(node) && !self.is_mixed_up()) else {
+            return Ok(());
+        };
         self.counts.settled += 1;
         if *self.set_identity.get_or_insert(set) != set {
             if !self.identity_is_lost {
@@ -63,7 +64,10 @@ impl World<'_> {
 
     /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is exempt.
     pub(super) fn check_identity_is_known(&self) -> Check {
-        if self.checker.acknowledged() > 0 && self.set_identity.is_none() && !self.plan.models.contains(&true)
+        if !self.is_mixed_up()
+            && self.checker.acknowledged() > 0
+            && self.set_identity.is_none()
+            && !self.plan.models.contains(&true)
         {
             return Err(Violation::new(
                 "V7-26",

@@ -93,7 +93,10 @@ impl World<'_> {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             self.roll_forward(node, why);
         } else if !why.starts_with("poison") {
-            if self.checker.history.configurations().count() <= 1 && node < self.plan.initial {
+            if !self.is_mixed_up()
+                && self.checker.history.configurations().count() <= 1
+                && node < self.plan.initial
+            {
                 return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
             }
             self.nodes[node].build.version = NEWEST_VERSION;

@@ -7,7 +7,7 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `plan.rs` | what a seed determines: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`) |
+//! | `plan.rs` | what a seed determines: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`, `plan/slips.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
 //! | `start.rs`, `endings.rs` | the start of a process; its stops and crashes |
 //! | `perform.rs`, `messages.rs`, `writing.rs`, `identity.rs` | the turns of a node, and their actions on network and disk |
@@ -16,13 +16,13 @@
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
 //! | `witnesses.rs` | who could know of a loss, and so whether anybody can detect it |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
-//! | `belonging/` | a second driver, for twins, second sets and forks; it lists its own rules |
-//! | `member.rs` | the light replica that runs in a new set and in `belonging/` |
+//! | `slips.rs`, `belonging.rs` | an operator's mistakes: with one directory; with twins, lists, second sets and forks, which have rules of their own |
+//! | `member.rs` | the light replica that runs in a new set |
 //! | `wishes.rs`, `operator.rs` | changes of the members, by a list of wanted members or directly; `rsl vouch` |
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `quiet.rs` | the end of a run: the library's own work under a light load, and in an idle set |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
-//! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | the simulated disk, network and learn port |
+//! | `disk.rs`, `disk/damage.rs`, `network.rs`, `addresses.rs`, `transfer.rs` | the simulated disk, network, addresses and learn port |
 //! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
 //! | `misreport.rs` | a member that reports one wrong value |
 //! | `checker.rs`, `history.rs`, `written.rs` | the safety rules |
@@ -74,6 +74,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod addresses;
 mod app;
 mod apply;
 mod belonging;
@@ -154,9 +155,6 @@ pub struct Outcome {
 
 /// Simulates a seed; `print` takes the log. A panic of the code under test counts as a violation.
 pub fn simulate(seed: u64, profile: Profile, print: Option<Printer<'_>>) -> Outcome {
-    if profile == Profile::Belonging {
-        return belonging::simulate(seed, print);
-    }
     simulate_plan(&Plan::new(seed, profile), print)
 }
 
@@ -191,9 +189,6 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
 /// still broken, for at most `attempts` runs.
 #[must_use]
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
-    if profile == Profile::Belonging {
-        return belonging::shrink(seed);
-    }
     let mut plan = Plan::new(seed, profile);
     let rule = simulate_plan(&plan, None).violation?.rule;
     let mut left = attempts;

@@ -16,11 +16,13 @@ const REQUIRED_ANSWERS: u64 = 3;
 
 impl World<'_> {
     /// Ends all faults, and begins the liveness phase.
-    pub(super) fn heal(&mut self) {
+    pub(super) fn heal(&mut self) -> Check {
         self.trace.note(self.now, &[21], || "everything is healed".to_owned());
         self.demand_progress();
         self.network.heal();
-        self.replace_bad_builds();
+        if self.plan.slips.is_none() {
+            self.replace_bad_builds();
+        }
         for node in 0..self.nodes.len() {
             self.undo_restore(node);
             self.nodes[node].conditions = Conditions::default();
@@ -38,7 +40,9 @@ impl World<'_> {
                 self.after(pause, Event::Start(node));
             }
         }
-        if self.has_sound_majority() {
+        if self.plan.slips.is_some() {
+            self.end_slips()?;
+        } else if self.has_sound_majority() {
             self.begin_outages();
         } else if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
             self.lose_minority();
@@ -47,6 +51,7 @@ impl World<'_> {
         if self.plan.models.contains(&true) {
             self.after(self.plan.patience() / 2, Event::Care);
         }
+        Ok(())
     }
 
     /// "The set waits until an operator starts a build that can load the checkpoint."
@@ -121,12 +126,13 @@ impl World<'_> {
 
     /// Advances the liveness phase when its goal is reached, and fails when its time is up.
     pub(super) fn look(&mut self) -> Check {
-        if !matches!(self.phase, Phase::Outage(_)) {
+        if !matches!(self.phase, Phase::Outage(_) | Phase::Recovery(_)) {
             self.restart_without_files();
             self.vouch_where_needed();
         }
         match self.phase {
             Phase::Safety | Phase::Done => return Ok(()),
+            Phase::Recovery(recovery) => self.watch_recovery(recovery)?,
             Phase::Outage(outage) => self.watch_outage(outage)?,
             Phase::BareMajority { until, decree } => {
                 // A change of the configuration that was under way can leave too few members.
@@ -216,6 +222,10 @@ impl World<'_> {
     }
 
     pub(super) fn stuck(&self, what: &str, after: Duration) -> Violation {
+        Violation::new("liveness", format!("{what} after {after:?}: {}", self.describe_nodes()))
+    }
+
+    pub(super) fn describe_nodes(&self) -> String {
         let state = |node: &super::world::Node| match &node.process {
             None => "down".to_owned(),
             Some(process) => {
@@ -236,7 +246,6 @@ impl World<'_> {
                 )
             }
         };
-        let states: Vec<_> = self.nodes.iter().map(state).collect();
-        Violation::new("liveness", format!("{what} after {after:?}: {}", states.join("; ")))
+        self.nodes.iter().map(state).collect::<Vec<_>>().join("; ")
     }
 }

@@ -47,7 +47,9 @@ impl World<'_> {
         };
         if shows || loss == Loss::AllLogs {
             self.note_loss(node, loss);
-            (!shows && !self.leaves_a_witness(node, 1)).then(|| self.note_unwitnessed_loss(node));
+            if !shows {
+                self.note_loss_of_all_logs(node);
+            }
         } else if self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node) {
             // The node's own files do not show the loss, so it is like an old directory.
             self.note_loss(node, loss);
@@ -55,6 +57,14 @@ impl World<'_> {
         } else {
             disk.put_back(before);
             self.skip();
+        }
+    }
+
+    /// Records that a node has lost all its logs, and that its other files may not show it.
+    pub(super) fn note_loss_of_all_logs(&mut self, node: usize) {
+        self.account_for_hidden_loss(node);
+        if !self.leaves_a_witness(node, 1) {
+            self.note_unwitnessed_loss(node);
         }
     }
 
@@ -80,6 +90,10 @@ impl World<'_> {
         self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
         self.nodes[node].would_found_alone = self.has_grown() && node == 0;
         self.note_loss(node, Loss::Disk);
+        self.account_for_wipe(node);
+        if self.is_contested(node) {
+            self.nodes[node].list.get_or_insert_with(|| self.plan.members());
+        }
         self.note_identity_loss();
         if self.plan.service.stores_state && self.rng.chance(500) {
             self.empty_store(node);
@@ -100,6 +114,7 @@ impl World<'_> {
             matches!(loss, Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog);
         self.nodes[node].written = Written::default();
         self.checker.lost_disk(node);
+        self.account_for_damage(node);
         self.counts.lost += 1;
         self.trace.note(self.now, &[24, node as u64], || format!("node {node} has lost: {loss:?}"));
     }
@@ -108,6 +123,7 @@ impl World<'_> {
     pub(super) fn awaits_call(&self, node: usize) -> bool {
         let known = &self.nodes[node];
         known.would_found_alone
+            && !self.is_mixed_up()
             && !self.gets_founding_list(node)
             && known.disk.highest_decree() == Decree::ZERO
     }

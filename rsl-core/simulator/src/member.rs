@@ -1,6 +1,6 @@
 //! A light replica: the production start, node, files and execution, with a disk and an application that neither fail nor take time.
 //!
-//! The driver handles everything that leaves the process. There are two drivers: the run of a new set, and the profile `belonging`.
+//! The run of a new set handles everything that leaves the process.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::rng::Rng;
 use crate::service::{Build, Store};
 use crate::start::file_settings;
 use crate::world::Check;
-use rsl_core_node::files::{FileSettings, Files, StoppedTimer, look};
+use rsl_core_node::files::{Files, StoppedTimer, look};
 use rsl_core_node::start::{Start, StartError, Started};
 use rsl_core_node::{
     Action, Appended, Due, Environment, NodeEvent, NodeSettings, Performed, ReplicaNode, Restoring,
@@ -115,7 +115,7 @@ impl Member {
             has_identity: true,
             restore: None,
             is_restart: false,
-            files: FileSettings { member: node.id, ..file_settings(plan, 0) },
+            files: file_settings(plan, node.id),
             timer: Arc::new(StoppedTimer),
         };
         let (machine, path) = (Machine::new(plan, store, &Build::newest(plan), now), start.data_directory()?);

@@ -1,26 +1,32 @@
 //! The messages of a process on their way out and in.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::addresses::protocol_address;
 use super::checker::Violation;
 use super::network::{Delivery, End, Network};
-use super::plan::{address, node_of};
 use super::world::{Check, Event, World};
 use rsl_core_node::{Environment, NodeEvent};
-use rsl_core_protocol::engine::{ConnectionId, Destination, Direction, Origin, PeerLink};
-use rsl_core_protocol::types::{Instant, MemberId};
+use rsl_core_protocol::engine::{
+    ConnectionId, Destination, Direction, Event as EngineEvent, Origin, PeerLink,
+};
+use rsl_core_protocol::types::{Instant, MemberId, Node};
 use rsl_core_protocol::wire::{Announcement, Message, encode_packet};
+
+/// The shortest time between two reports that a peer refuses connections.
+const MIN_REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a node reads in one turn.
 pub(super) struct Sockets<'a> {
     pub(super) network: &'a Network,
     pub(super) end: End,
     pub(super) arrived: &'a mut Vec<NodeEvent>,
-    pub(super) peers: &'a [MemberId],
-    pub(super) announced: &'a BTreeSet<usize>,
+    pub(super) peers: &'a [Node],
+    pub(super) announced: &'a BTreeSet<MemberId>,
     pub(super) last_send: &'a BTreeMap<MemberId, Instant>,
     /// The clock of the process before it reads its sockets, and when it reads them. They differ after a freeze.
     pub(super) now: Instant,
@@ -47,27 +53,64 @@ impl Environment for Sockets<'_> {
     }
 
     fn has_legacy_peers(&self) -> bool {
-        let mut peers = self.peers.iter().filter_map(|peer| node_of(*peer));
-        peers.any(|peer| !self.announced.contains(&peer) && self.network.is_connected(self.end, peer))
+        self.peers
+            .iter()
+            .any(|peer| !self.announced.contains(&peer.id) && is_connected(self.network, self.end, peer))
     }
+}
+
+fn is_connected(network: &Network, end: End, peer: &Node) -> bool {
+    network.addresses.find_member(end.node, peer).is_some_and(|node| network.is_connected(end, node))
 }
 
 fn links(
     network: &Network,
     end: End,
-    peers: &[MemberId],
+    peers: &[Node],
     last_send: &BTreeMap<MemberId, Instant>,
 ) -> Vec<PeerLink> {
-    let link = |&member: &MemberId| {
-        let node = node_of(member)?;
-        let (ip, learn_port) = (*address(node).ip(), address(node).port());
-        let (connected, last_send) = (network.is_connected(end, node), last_send.get(&member).copied());
-        Some(PeerLink { ip, learn_port, member, connected, unsent: 0, last_send })
+    let link = |peer: &Node| PeerLink {
+        ip: peer.ip,
+        learn_port: peer.effective_learn_port(),
+        member: peer.id,
+        connected: is_connected(network, end, peer),
+        unsent: 0,
+        last_send: last_send.get(&peer.id).copied(),
     };
-    peers.iter().filter_map(link).collect()
+    peers.iter().map(link).collect()
 }
 
 impl World<'_> {
+    /// The peer that a running replica expects at the address of a machine.
+    pub(super) fn peer_at(&self, end: End, node: usize) -> Option<MemberId> {
+        let process = self.nodes[end.node].process.as_ref().filter(|_| self.end(end.node) == Some(end))?;
+        Some(self.network.addresses.peer_at(end.node, &process.peers, node)?.id)
+    }
+
+    /// The machine that a replica reaches when it connects to one of its peers.
+    pub(super) fn machine_of(&self, end: End, peer: MemberId) -> Option<usize> {
+        let peers = &self.nodes[end.node].process.as_ref()?.peers;
+        self.network.addresses.find_member(end.node, peers.iter().find(|known| known.id == peer)?)
+    }
+
+    /// Tells a replica that its connection to a machine is closed.
+    pub(super) fn report_closed(&mut self, end: End, node: usize) {
+        if let Some(peer) = self.peer_at(end, node) {
+            self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(peer)));
+        }
+    }
+
+    /// Tells a replica that nobody listens at the address of a peer.
+    fn report_refusal(&mut self, end: End, peer: MemberId) {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return };
+        if process.refused_at.get(&peer).is_none_or(|at| now.since(*at) >= MIN_REFUSAL_INTERVAL) {
+            process.refused_at.insert(peer, now);
+            self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(peer)));
+        }
+        self.arrive(end, NodeEvent::Reset(peer));
+    }
+
     pub(super) fn links(&self, end: End) -> Vec<PeerLink> {
         let process = self.nodes[end.node].process.as_ref();
         process
@@ -107,12 +150,20 @@ impl World<'_> {
         });
         match to {
             Destination::Connection(ConnectionId(connection)) => {
+                if let Some(process) = self.process(end) {
+                    process.unflushed.push(connection);
+                }
                 let sent = self.network.reply(self.now, &mut self.rng, end, connection, packet);
                 self.carry(sent);
             }
             Destination::Peer(peer) => self.send_to(end, peer, packet),
             Destination::AllPeers => {
-                let peers = self.process(end).map(|process| process.peers.clone()).unwrap_or_default();
+                let peers = self
+                    .process(end)
+                    .iter()
+                    .flat_map(|process| &process.peers)
+                    .map(|peer| peer.id)
+                    .collect::<Vec<_>>();
                 for peer in peers {
                     self.send_to(end, peer, packet.clone());
                 }
@@ -145,13 +196,19 @@ impl World<'_> {
         let sent = self.network.send(self.now, &mut self.rng, end, to, Some(acceptor), packet);
         self.network.note_greeting(&sent);
         self.carry(sent);
-        self.network.is_greeted(end, acceptor)
+        let is_greeted = self.network.is_greeted(end, acceptor);
+        if is_greeted {
+            self.note_contact(end, acceptor);
+        }
+        is_greeted
     }
 
     fn send_to(&mut self, end: End, peer: MemberId, packet: Bytes) {
-        let Some(to) = node_of(peer).filter(|to| *to < self.nodes.len()) else { return };
+        let Some(to) = self.machine_of(end, peer) else { return };
         let now = self.now;
-        if self.connect(end, to) {
+        if self.end(to).is_none() && self.plan.slips.is_some_and(|slips| slips.reports_refusals) {
+            self.report_refusal(end, peer);
+        } else if self.connect(end, to) {
             let acceptor = self.end(to);
             let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
             self.carry(sent);
@@ -189,25 +246,36 @@ impl World<'_> {
         let Some(arrival) = arrival else { return Ok(()) };
         let direction = if delivery.forward { Direction::Inbound } else { Direction::Outbound };
         let connection = ConnectionId(arrival.connection);
+        let sender = self.network.addresses.of(arrival.from.node);
+        // A connection comes from an ephemeral port, which says nothing about the port at which its opener listens.
+        let port = 40_000 + u16::try_from(arrival.connection % 20_000).unwrap_or_default();
+        let address =
+            if delivery.forward { SocketAddrV4::new(sender.ip, port) } else { protocol_address(sender) };
         for bytes in arrival.messages {
             let message = Message::decode_packet_payload(&bytes).map_err(|error| {
                 Violation::new("WIRE-62", format!("a message of node {}: {error}", arrival.from.node))
             })?;
+            if !delivery.forward && !message.kind().traits().is_answer && !self.is_legacy(arrival.to.node) {
+                // The packet service takes only answers on a connection that it has opened.
+                continue;
+            }
             self.counts.messages += 1;
             self.trace.note(self.now, &[7, arrival.to.node as u64, delivery.connection], || {
                 let (from, to) = (arrival.from.node, arrival.to.node);
                 format!("node {to} gets {:?} {} from {from}", message.kind(), message.header().position())
             });
-            let from = Origin { connection, direction, address: address(arrival.from.node) };
+            let from = Origin { connection, direction, address };
             if let Message::StatusResponse(_) = &message {
                 self.checker.heard(arrival.to.node, arrival.from.node);
             }
             self.note_report(arrival.from, arrival.to, &message);
             let announcement = Announcement::find(&message, &bytes);
-            if let Some(process) =
-                self.process(arrival.to).filter(|_| announcement.is_some() && !delivery.forward)
+            if announcement.is_some()
+                && !delivery.forward
+                && let Some(peer) = self.peer_at(arrival.to, arrival.from.node)
+                && let Some(process) = self.process(arrival.to)
             {
-                process.announced.insert(arrival.from.node);
+                process.announced.insert(peer);
             }
             self.process(arrival.to)
                 .into_iter()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::addresses::Addresses;
 use super::plan::{LONG_PACKET, Stop, Weather};
 use super::rng::Rng;
 use rsl_core_protocol::types::Instant;
@@ -67,6 +68,7 @@ struct Block {
 /// All connections.
 #[derive(Debug)]
 pub(super) struct Network {
+    pub(super) addresses: Addresses,
     weather: Weather,
     long_packet_takes: Duration,
     storm_until: Instant,
@@ -91,8 +93,9 @@ pub(super) struct Arrival {
 }
 
 impl Network {
-    pub(super) const fn new(weather: Weather, long_packet_takes: Duration) -> Network {
+    pub(super) fn new(weather: Weather, long_packet_takes: Duration) -> Network {
         Network {
+            addresses: Addresses::default(),
             weather,
             long_packet_takes,
             storm_until: Instant(0),
@@ -143,6 +146,18 @@ impl Network {
     /// Whether bytes of a learn transfer pass.
     pub(super) fn passes(&self, from: usize, to: usize, now: Instant) -> bool {
         self.blocks(from, to, now).next().is_none()
+    }
+
+    /// Whether packets between a run and a node are sure to arrive soon, in both directions.
+    pub(super) fn is_reliable(&self, from: End, to: usize, now: Instant) -> bool {
+        let Weather { lost, damaged, late, .. } = self.weather;
+        let connection = self.outbound.get(&(from, to)).and_then(|id| self.connections.get(id));
+        lost + damaged + late == 0
+            && self.long_packet_takes.is_zero()
+            && now >= self.storm_until
+            && self.passes(from.node, to, now)
+            && self.passes(to, from.node, now)
+            && !connection.is_some_and(|connection| connection.mute && !connection.closed)
     }
 
     /// The sender and the receiver, if the packet is a long one.
@@ -378,6 +393,13 @@ impl Network {
         self.closed.pop()
     }
 
+    /// Closes a connection that this run has accepted. One that it has opened stays open [HARD-23].
+    pub(super) fn disconnect(&mut self, acceptor: End, id: u64, late: bool) {
+        if self.connections.get(&id).is_some_and(|connection| connection.acceptor == acceptor) {
+            self.close(id, late);
+        }
+    }
+
     /// Takes one run, and the node to which its connection has broken, from those that have not been told yet.
     pub(super) fn take_broken(&mut self) -> Option<(End, usize)> {
         self.broken.pop()
@@ -412,6 +434,7 @@ impl Network {
 
     /// Closes the connections of a run that has ended. What it has sent may still arrive.
     pub(super) fn ended(&mut self, end: End) {
+        self.addresses.set_listening(end.node, false);
         self.between(|one, _| one == end).into_iter().for_each(|id| self.close(id, true));
     }
 }

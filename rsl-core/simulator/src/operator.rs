@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::addresses::learn_address;
 use super::app::SAVE;
 use super::checker::Violation;
 use super::network::End;
@@ -62,7 +63,10 @@ pub(super) fn invitations(inputs: &[NodeEvent]) -> Vec<(usize, u32)> {
 impl World<'_> {
     /// The operator makes `wanted` the members, or else adds, removes or replaces one.
     pub(super) fn reconfigure(&mut self, wanted: Option<Vec<usize>>) {
-        let open = self.open();
+        let mut open = self.open();
+        if self.is_mixed_up() {
+            open.retain(|end| Some(end.node) == self.primary());
+        }
         if open.is_empty() {
             return;
         }
@@ -79,6 +83,7 @@ impl World<'_> {
         if status.configuration != executed.number || !self.can_follow(&members) {
             return;
         }
+        self.put_to_use(&members);
         let (members, links) = (self.with_roles(&members), self.links(primary));
         if !self.is_legacy(primary.node) && self.rng.chance(600) {
             return self.wish_for(&executed.members, members);
@@ -125,6 +130,7 @@ impl World<'_> {
 
     /// The primary sends a question for the change with this index to the learn port of a node.
     fn ask_member(&mut self, index: usize, primary: End, node: usize, message: Message) {
+        let Some(node) = self.network.addresses.find(primary.node, address(node)) else { return };
         let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
         if let Some(end) = self.end(node).filter(|_| is_asked) {
             let connection = ConnectionId(FIRST_QUESTION_CONNECTION + index as u64);
@@ -148,7 +154,7 @@ impl World<'_> {
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
         // The members other than the liar must remain a majority.
         let least = if self.plan.liar.is_some() { 3 } else { 1 };
-        let others: Vec<usize> = (0..self.nodes.len()).filter(|node| !present.contains(node)).collect();
+        let others: Vec<usize> = (0..self.plan.size()).filter(|node| !present.contains(node)).collect();
         let mut members = present.to_vec();
         if self.rng.chance(500) && members.len() > least {
             members.remove(self.rng.index(members.len()));
@@ -172,16 +178,20 @@ impl World<'_> {
         else {
             return false;
         };
+        // The primary cannot tell which machine answers at the address.
+        let asked = node_at(learn_address(self.network.addresses.of(from.node)));
         if let (Message::StatusResponse(answer), change @ Change { token: None, .. }) =
             (message, &mut self.changes[index])
         {
             // A member confirms its introduction by repeating the number of its run.
             if matches!(Named::from(message.clone()), Named::InquiryResponse(answer) if answer.doubt.is_some_and(|doubt| doubt.run == answer.number))
             {
-                change.told.insert(from.node);
+                change.told.insert(asked);
             }
             // Answers after the review are ignored: they may come from a restarted process, which the primary does not know.
-            change.answers.extend(change.reviewed.is_none().then_some((from, (*answer, announcement))));
+            change.answers.extend(
+                change.reviewed.is_none().then_some((End { node: asked, ..from }, (*answer, announcement))),
+            );
         }
         true
     }

@@ -7,7 +7,7 @@ use super::disk::Crash;
 use super::messages::Sockets;
 use super::network::End;
 use super::operator::invitations;
-use super::plan::{member, node_at, node_of};
+use super::plan::node_of;
 use super::process::{CallbackTask, Process};
 use super::world::{Check, Event, MAX_SPINS, World};
 use rsl_core_node::files::look;
@@ -94,9 +94,11 @@ impl World<'_> {
             return Err(Violation::new("HARD-399", format!("the loop of node {node} waits for a file")));
         }
         let after = self.process(end).map_or(before, |process| process.core().role());
-        self.check_leases()?;
         self.check_tables(end)?;
-        self.check_service(node)?;
+        if !self.is_mixed_up() {
+            self.check_leases()?;
+            self.check_service(node)?;
+        }
         if before != after {
             self.interrupt(node);
         }
@@ -111,6 +113,7 @@ impl World<'_> {
         self.check_records(node, &actions, before == Role::Primary || after == Role::Primary)?;
         self.perform(end, actions)?;
         if self.process(end).is_some() {
+            self.update_seen(node);
             self.watch_slips(node)?;
             self.note_standing(node);
             self.note_invitations(end, &invitations);
@@ -175,11 +178,15 @@ impl World<'_> {
         let is_sent = |position: Position| {
             actions.iter().any(|action| matches!(action, Action::Send(Destination::AllPeers, Message::Vote(vote)) if vote.position() == position))
         };
+        let id = self.id_of(node);
         for action in actions {
             let Action::Write { batch, .. } = action else { continue };
             let first = batch.through.unwrap_or_default().0 + 1 - batch.records.len() as u64;
             for (seq, (record, _)) in (first..).zip(&batch.records) {
-                let own = matches!(record, Record::Vote(vote) if vote.ballot().member == member(node) && (leads || is_sent(vote.position())));
+                let own = matches!(record, Record::Vote(vote) if vote.ballot().member == id && (leads || is_sent(vote.position())));
+                if let Record::Vote(vote) = record {
+                    self.account_for_vote(node, vote);
+                }
                 self.checker.appended(node, AppendSeq(seq), record, own)?;
             }
         }
@@ -193,11 +200,14 @@ impl World<'_> {
             }
             self.perform_one(end, action)?;
         }
+        if let Some(process) = self.process(end) {
+            process.unflushed.clear();
+        }
         Ok(())
     }
 
     fn perform_one(&mut self, end: End, action: Action) -> Check {
-        let (node, now) = (end.node, self.now);
+        let (node, now, id) = (end.node, self.now, self.id_of(end.node));
         let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
         match action {
             Action::Look => self.begin_file_task(end, FileTask::Look),
@@ -206,10 +216,11 @@ impl World<'_> {
                 let settled = identity.0.claim.settled;
                 process.identity = Some(*identity);
                 self.check_identity(node, settled)?;
+                self.check_set(node)?;
             }
             Action::Peers(configuration) => {
-                let others = configuration.members.nodes.iter().map(|peer| peer.id);
-                process.peers = others.filter(|id| *id != member(node)).collect();
+                process.peers =
+                    configuration.members.nodes.iter().filter(|peer| peer.id != id).cloned().collect();
                 process.begins = configuration.initial_decree;
                 // A restored directory belongs to another set, so its configuration is not in this history.
                 if !self.is_restored(node) {
@@ -217,13 +228,19 @@ impl World<'_> {
                 }
             }
             Action::Send(to, message) => self.transmit(end, to, &message)?,
-            Action::Disconnect(ConnectionId(connection)) => self.network.close(connection, false),
+            Action::Disconnect(ConnectionId(connection)) => {
+                // What the replica has not flushed is dropped.
+                self.network.disconnect(end, connection, !process.unflushed.contains(&connection));
+            }
             Action::Redial(peer) => {
                 let is_late = self.rng.chance(500);
-                node_of(peer).into_iter().for_each(|peer| self.network.hang_up(end, peer, is_late));
+                self.machine_of(end, peer)
+                    .into_iter()
+                    .for_each(|peer| self.network.hang_up(end, peer, is_late));
             }
-            // Messages leave at once, and all addresses are numbers.
-            Action::Flush | Action::Resolve => {}
+            Action::Flush => process.unflushed.clear(),
+            // All addresses are numbers.
+            Action::Resolve => {}
             Action::Apply(work) => {
                 let last = process.state.order.lock().submit(&process.state, process.clock.shows(now), work);
                 process.callbacks.extend(last.map(CallbackTask::Notify));
@@ -251,9 +268,7 @@ impl World<'_> {
                 self.trace
                     .note(now, &[15, node as u64], || format!("node {node}: bootstrap ends with {result:?}"));
             }
-            Action::Fetch(fetch, from, request, kind) => {
-                self.fetch(end, fetch, node_at(from), &request, kind)?
-            }
+            Action::Fetch(fetch, from, request, kind) => self.fetch(end, fetch, from, &request, kind)?,
             Action::CancelFetch(fetch) => drop(process.transfers.remove(&fetch)),
             Action::CleanUp => {
                 check_served(node, process)?;
@@ -300,13 +315,18 @@ impl World<'_> {
         match observation {
             Observation::Report(report) => self.report(node, report),
             Observation::Stranger(member)
-                if self.is_restored(node)
+                if self.is_mixed_up()
+                    || self.is_restored(node)
                     || node_of(*member).is_some_and(|other| self.was_restored(other)) =>
             {
                 Ok(())
             }
             Observation::Stranger(member) => {
                 Err(Violation::new("V7-27", format!("node {node} takes {member} for a stranger")))
+            }
+            Observation::Role(Role::Preparing | Role::Secondary | Role::Primary) => {
+                self.account_for_election(node);
+                Ok(())
             }
             Observation::Role(_)
             | Observation::Primary(_)
@@ -315,10 +335,10 @@ impl World<'_> {
         }
     }
 
-    /// Checks a report of the engine. Without a liar, only reports about slowness and lost majorities are expected.
+    /// Checks a report of the engine. Without a liar or a slip, only reports about slowness and lost majorities are expected.
     fn report(&mut self, node: usize, report: &Report) -> Check {
         self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
-        if self.plan.liar.is_some() {
+        if self.plan.liar.is_some() || self.is_mixed_up() {
             return Ok(());
         }
         let rule = match report {

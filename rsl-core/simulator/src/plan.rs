@@ -6,6 +6,7 @@ mod fault;
 mod limits;
 mod node;
 mod service;
+mod slips;
 mod swarm;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -26,6 +27,8 @@ use rsl_core_protocol::engine::{Settings, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
 pub(super) use service::{Incident, Service};
+use slips::Slips;
+pub(super) use slips::Step;
 
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;
@@ -57,7 +60,7 @@ pub enum Profile {
     /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault model.
     Swarm,
     /// Small sets with the shipped defaults, and an operator's mistakes: two processes with one id, differing lists of members, old and
-    /// wiped directories, restored machines, and a second set. This profile has its own driver.
+    /// wiped directories, restored machines, and a second set.
     Belonging,
 }
 
@@ -159,6 +162,8 @@ pub(super) struct Plan {
     pub(super) follow_ups: u64,
     /// Per 1000 role changes, how often the node's outgoing messages are then blocked for a moment.
     pub(super) interruptions: u64,
+    /// `Some` if the faults include an operator's slips.
+    pub(super) slips: Option<Slips>,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
@@ -171,7 +176,10 @@ impl Plan {
                 .with_recommendation(is_recommended)
                 .with_defaults()
                 .with_mistakes()
-                .with_durations();
+                .with_durations()
+                .with_slips();
+        } else if profile == Profile::Belonging {
+            return Plan::belonging(seed);
         }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
@@ -283,6 +291,7 @@ impl Plan {
             long_packet_takes: Duration::ZERO,
             follow_ups: 0,
             interruptions: 0,
+            slips: None,
             faults,
         }
         .with_node()
@@ -323,6 +332,11 @@ impl Plan {
             // An election may need several long packets in a row.
             timeout + (self.copy_takes + self.long_packet_takes) * 10
         }
+    }
+
+    /// The number of machines that may become members. A twin and a second set get further ones.
+    pub(super) const fn size(&self) -> usize {
+        self.models.len()
     }
 
     /// The first members. Their ids are 1, 2, and so on, which every protocol version can encode.

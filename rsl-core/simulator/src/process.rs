@@ -14,7 +14,7 @@ use legacy_model::Core;
 use rsl_core_node::files::Files;
 use rsl_core_node::{Batch, LastChange, NodeEvent, NodeState, ReplicaNode, SnapshotSave, SpaceCheck, Step};
 use rsl_core_protocol::engine::{Consensus, FetchId, Question, QuestionId, ReadToken, StopReason};
-use rsl_core_protocol::types::{Decree, Instant, MemberId};
+use rsl_core_protocol::types::{Decree, Instant, MemberId, Node};
 use rsl_core_protocol::wire::{Announcement, Message};
 
 /// The data directory on every disk.
@@ -102,13 +102,17 @@ pub(super) struct Process {
     pub(super) last_turn: Option<(Instant, Decree)>,
 
     // The network.
-    pub(super) peers: Vec<MemberId>,
+    pub(super) peers: Vec<Node>,
     /// The replica's announcement and greeting. `None` for a legacy replica.
     pub(super) identity: Option<(Announcement, Message)>,
-    /// The nodes whose answers carry an announcement.
-    pub(super) announced: BTreeSet<usize>,
     /// The connections on which a packet has arrived, until their end has.
     pub(super) connections: BTreeSet<u64>,
+    /// The peers whose answers carry an announcement.
+    pub(super) announced: BTreeSet<MemberId>,
+    /// The connections on which the replica has answered since its last flush.
+    pub(super) unflushed: Vec<u64>,
+    /// When the replica was last told that it cannot connect to a peer.
+    pub(super) refused_at: BTreeMap<MemberId, Instant>,
     pub(super) last_send: BTreeMap<MemberId, Instant>,
     pub(super) transfers: BTreeMap<FetchId, Transfer>,
 
@@ -179,6 +183,8 @@ impl Process {
             identity: None,
             announced: BTreeSet::new(),
             connections: BTreeSet::new(),
+            unflushed: Vec::new(),
+            refused_at: BTreeMap::new(),
             last_send: BTreeMap::new(),
             transfers: BTreeMap::new(),
             work: None,

@@ -37,6 +37,11 @@ impl Slips {
         self.deleted.is_some()
     }
 
+    /// The record of another machine that gets a copy of this directory.
+    pub(super) fn of_copy(&self) -> Slips {
+        Slips { deleted: self.deleted, ..Slips::default() }
+    }
+
     /// Resets the record when the node gets another directory.
     pub(super) const fn forget_directory(&mut self) {
         (self.restored, self.deleted) = (None, None);
@@ -106,6 +111,7 @@ impl World<'_> {
         if read_lineage(&self.nodes[node].disk, Path::new(DIRECTORY)).is_err() {
             self.undo_restore(node);
         }
+        self.account_for_small_file(node);
         if self.nodes[node].standing == Standing::Sound && record_of(&self.nodes[node].disk).is_none() {
             self.nodes[node].standing = Standing::Lost;
         }
@@ -118,11 +124,13 @@ impl World<'_> {
             record_of(&other.disk).is_some_and(|record| record.lineage().is_some())
         };
         // A directory without an identity would take that of the restored one.
-        let is_ready = self.nodes.iter().all(knows_its_set)
+        let is_ready = self.nodes.iter().filter(|other| other.is_used).all(knows_its_set)
             && members.voters().count() > 2
             && members.contains(node(own).id);
         let is_alone = !self.plan.exceeds_model
-            && (0..self.nodes.len()).all(|other| self.is_sound(other) && !self.was_restored(other));
+            && (0..self.nodes.len()).all(|other| {
+                !self.nodes[other].is_used || (self.is_sound(other) && !self.was_restored(other))
+            });
         if !is_ready || !is_alone || !self.may_lose(own) {
             self.skip();
             return Ok(());
@@ -158,6 +166,7 @@ impl World<'_> {
             self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
             self.nodes[node].slips.forget_directory();
             self.note_loss(node, Loss::Disk);
+            self.account_for_wipe(node);
             if self.plan.service.stores_state {
                 self.empty_store(node);
             }
@@ -191,7 +200,7 @@ impl World<'_> {
     pub(super) fn count_deleted_files(&mut self, node: usize) {
         if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
             self.note_loss(node, Loss::AllLogs);
-            (!self.leaves_a_witness(node, 1)).then(|| self.note_unwitnessed_loss(node));
+            self.note_loss_of_all_logs(node);
         }
     }
 
@@ -236,7 +245,11 @@ impl World<'_> {
             }
             known.slips.deleted = None;
         }
-        if let Some(difference) = process.node.difference().filter(|_| process.node.has_other_history()) {
+        if let Some(difference) = process
+            .node
+            .difference()
+            .filter(|_| process.node.has_other_history() && !self.checker.is_mixed_up())
+        {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }
         if known.slips.restored.is_some_and(|backup| process.core().status().accepted.decree > backup.next())

@@ -9,7 +9,7 @@ use super::checker::{Checker, Violation};
 use super::disk::{ByPath, SimDisk};
 use super::log::{SimJournal, SimLog};
 use super::machine::{Call, Machine};
-use super::plan::{self, Defaults, Plan, member};
+use super::plan::{Defaults, Plan};
 use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::rng::Rng;
 use super::service::{Build, Store};
@@ -20,14 +20,14 @@ use rsl_core_node::start::{self, OtherRestore, StartError, Started};
 use rsl_core_node::{Action, NodeEvent, NodeSettings, ReplicaNode, Restoring};
 use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
 use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise};
-use rsl_core_protocol::types::{Instant, Position, ProtocolVersion};
+use rsl_core_protocol::types::{Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
 use rsl_core_storage::{Disk, Note, RestoreError};
 
 /// The settings for the files of a node.
-pub(super) fn file_settings(plan: &Plan, node: usize) -> FileSettings {
+pub(super) fn file_settings(plan: &Plan, member: MemberId) -> FileSettings {
     FileSettings {
         retention: plan.retention,
-        member: member(node),
+        member,
         max_header: 100 << 20,
         alert_size: 0,
         alert_space: 0,
@@ -40,7 +40,7 @@ pub(super) fn file_settings(plan: &Plan, node: usize) -> FileSettings {
 pub(super) enum NoStart {
     /// An injected disk failure has ended the start.
     Disk,
-    /// The start has refused, with this message, because of damage, lost data or a rejected checkpoint.
+    /// The start has refused, with this message, because of damage, lost data or a rejected checkpoint, or after a slip.
     Refused(String),
     /// The store does not fit a directory that has lost data. The operator empties the store, as the message says.
     Store,
@@ -61,6 +61,8 @@ impl From<Violation> for NoStart {
 /// What a start needs.
 pub(super) struct Start<'a> {
     pub(super) node: usize,
+    /// The id and the address of the replica.
+    pub(super) member: &'a Node,
     pub(super) plan: &'a Plan,
     /// The program is the model of the legacy library.
     pub(super) is_legacy: bool,
@@ -75,8 +77,8 @@ pub(super) struct Start<'a> {
     pub(super) refuses_saves: bool,
     /// The application refuses to load this many checkpoints.
     pub(super) refused_loads: u32,
-    /// The replica is given the list of the founders.
-    pub(super) is_listed: bool,
+    /// The list of members that the replica is given.
+    pub(super) list: Option<&'a MemberSet>,
     /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
     pub(super) standing: Standing,
@@ -86,12 +88,17 @@ pub(super) struct Start<'a> {
 impl Start<'_> {
     /// Restores the replica, and compares what it has found with what was durable before.
     pub(super) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
+        let is_mixed_up = checker.is_mixed_up();
         let failed = |error: &dyn std::fmt::Display| {
             if self.faulty || self.disk.is_off() || self.store.has_died() {
                 return NoStart::Disk;
             }
             let text = format!("node {} does not start: {error}", self.node);
-            if self.disk.is_wounded() || self.refused_loads > 0 || self.standing == Standing::Lost {
+            if is_mixed_up
+                || self.disk.is_wounded()
+                || self.refused_loads > 0
+                || self.standing == Standing::Lost
+            {
                 return NoStart::Refused(text);
             }
             NoStart::Violation(Violation::new("XFER-44", text))
@@ -144,7 +151,8 @@ impl Start<'_> {
         let settings =
             other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
         let (mut engine, is_new) = (Parameters::from(settings), other.map(|other| other == Defaults::New));
-        (engine.member, engine.version) = (member(self.node), self.version);
+        (engine.member, engine.version) = (self.member.id, self.version);
+        engine.learn_port = self.member.effective_learn_port();
         engine.steps_down_in_place = plan.steps_down_in_place;
         engine.window = plan.window.unwrap_or_default();
         engine.prefers_to_lead = plan.preferred == Some(self.node);
@@ -175,7 +183,7 @@ impl Start<'_> {
         rng: &mut Rng,
         checker: &mut Checker,
     ) -> Result<Result<Found, StartError>, Violation> {
-        let (plan, members) = (self.plan, self.plan.members());
+        let plan = self.plan;
         let disk: Arc<dyn Disk> = Arc::new(ByPath(self.disk.clone()));
         if plan.journal_in_memory {
             self.disk.put_in_memory(Path::new(JOURNAL));
@@ -185,19 +193,20 @@ impl Start<'_> {
             working_dir: Path::new(DIRECTORY),
             add_member_id: false,
             journal: plan.journal.map(|_| Path::new(JOURNAL)),
-            node: &plan::node(self.node),
+            node: self.member,
             version: self.version,
-            members: self.is_listed.then_some(&members),
+            members: self.list,
             repair_damage: plan.repairs,
             zeroes_ahead: plan.zeroes_ahead,
             has_identity: !self.is_legacy,
             restore,
             is_restart: false,
-            files: file_settings(plan, self.node),
+            files: file_settings(plan, self.member.id),
             timer: Arc::new(StoppedTimer),
         };
         let (clock, id) = (Clock::new(rng, self.now), rng.bits());
         let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
+        checker.histories.begin(self.node, machine.view());
         machine.refuses_saves.set(self.refuses_saves);
         machine.refused_loads.set(self.refused_loads);
         machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));

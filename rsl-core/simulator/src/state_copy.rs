@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::network::End;
-use super::plan::node_at;
 use super::process::Work;
 use super::service::Store;
 use super::transfer::STALLS_PER_MILLE;
@@ -110,9 +109,12 @@ impl World<'_> {
             .iter_mut()
             .find_map(|connection| self.let_source_send(end, connection).inspect(|_| connection.watch.end()));
         let (links, now) = (self.links(end), self.now);
-        let Some(process) = self.process(end).filter(|_| copy.received.is_none()) else { return };
+        let Some(process) = self.nodes[end.node].process.as_mut().filter(|_| copy.received.is_none()) else {
+            return;
+        };
+        let machine_at = |address| self.network.addresses.find(end.node, address);
         let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
-        let sources = || process.node.state_sources(links).into_iter().map(node_at).collect();
+        let sources = || process.node.state_sources(links).into_iter().filter_map(machine_at).collect();
         let Some((source, watch)) = attempts.look(process.clock.shows(now), sources) else { return };
         let fault = (!self.is_healed() && self.rng.chance(2 * STALLS_PER_MILLE)).then(|| {
             let after = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);

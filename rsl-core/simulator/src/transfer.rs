@@ -1,5 +1,6 @@
 //! The learn port: votes and checkpoints on their way from one replica's files to another's [XFER-1].
 
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +35,8 @@ pub(super) const STALLS_PER_MILLE: u64 = 60;
 pub(super) struct Transfer {
     pub(super) kind: FetchKind,
     pub(super) request: Bytes,
+    /// The address that was asked, and the machine that has it.
+    from: SocketAddrV4,
     pub(super) source: usize,
     /// The receiver knew the identity of its set when it asked.
     had_identity: bool,
@@ -140,11 +143,16 @@ impl World<'_> {
         &mut self,
         end: End,
         fetch: FetchId,
-        source: usize,
+        from: SocketAddrV4,
         request: &Message,
         kind: FetchKind,
     ) -> Check {
         let request = request.encode().map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
+        let source = self
+            .network
+            .addresses
+            .find(end.node, from)
+            .expect("a replica knows only the addresses of machines");
         self.trace.note(self.now, &[11, end.node as u64, source as u64], || {
             format!("node {} fetches {kind:?} from {source}", end.node)
         });
@@ -152,6 +160,7 @@ impl World<'_> {
         let transfer = Transfer {
             kind,
             request,
+            from,
             source,
             had_identity: process.state.set_identity.lock().is_some(),
             server: None,
@@ -194,7 +203,7 @@ impl World<'_> {
         let checkpoint = served.checkpointed_decree;
         // With a state on disk, a learner also tries a log that begins among its undecided votes. That log fits only if those were chosen.
         let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
-        let is_intact = self.plan.liar.is_none() && !source.disk.is_wounded();
+        let is_intact = self.plan.liar.is_none() && !self.is_mixed_up() && !source.disk.is_wounded();
         // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache has that vote too.
         let chosen = chosen.max().filter(|_| {
             is_intact
@@ -232,7 +241,7 @@ impl World<'_> {
         match sources.judge(&offered, &process.files) {
             Offer::Copy(request, CheckpointInfo { decree, size }) if may_ask => {
                 let kind = FetchKind::Checkpoint { decree, size, promised: sources.promised };
-                self.fetch(end, APPLICATION_FETCH, source, &request, kind)
+                self.fetch(end, APPLICATION_FETCH, address(source), &request, kind)
             }
             Offer::Copy(..) | Offer::Same(_) | Offer::TooOld => Ok(()),
         }
@@ -433,6 +442,6 @@ fn copy(process: &mut Process, fetch: FetchId, transfer: &Transfer) -> Result<Ch
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };
-    let from = (fetch != APPLICATION_FETCH && !process.core().is_model()).then(|| address(transfer.source));
+    let from = (fetch != APPLICATION_FETCH && !process.core().is_model()).then_some(transfer.from);
     process.files.copy_from(from, (decree, size, promised), &mut &transfer.received[..])
 }

@@ -46,13 +46,18 @@ impl World<'_> {
 
     /// Records that the node runs on an old directory, with this configuration, generation and last decree.
     pub(super) fn note_old_directory(&mut self, node: usize, configuration: u32, has: (u64, Decree)) {
+        self.account_for_hidden_loss(node);
+        if self.is_mixed_up() {
+            return;
+        }
         self.nodes[node].witnesses.old = Some((configuration, has));
         self.review_witnesses();
     }
 
-    /// Records that the node has lost its history, and that no other member shows that there was one.
+    /// Records that the node has lost its history, and that no other member shows that there was one. In a run that is mixed up,
+    /// the account of `belonging.rs` decides that.
     pub(super) fn note_unwitnessed_loss(&mut self, node: usize) {
-        self.nodes[node].witnesses.is_undetectable = true;
+        self.nodes[node].witnesses.is_undetectable |= !self.is_mixed_up();
     }
 
     /// After a start or a loss, marks each old directory as undetectable unless all other members remember a newer one.
@@ -64,7 +69,7 @@ impl World<'_> {
             let knows = |other: usize| {
                 let known = &self.nodes[other];
                 let stored = record_of(&known.disk).into_iter().flat_map(|record| record.members);
-                let is_peer = known.process.as_ref().is_some_and(|run| run.peers.contains(&member(node)));
+                let is_peer = self.end(other).is_some_and(|end| self.peer_at(end, node).is_some());
                 let is_told =
                     |(run, _, told): &(End, Instant, _)| self.end(other) == Some(*run) && *told > has;
                 (is_peer && witnesses.told.get(&other).is_some_and(is_told))

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::belonging::{Account, REVIEW_INTERVAL, Recovery, Seen};
 use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::SimDisk;
@@ -15,7 +17,7 @@ use super::network::{Delivery, End, Network};
 use super::operator::Change;
 use super::outage::Outage;
 use super::perform::FileTask;
-use super::plan::{Plan, member};
+use super::plan::{self, Plan, Step};
 use super::process::{DIRECTORY, Process};
 use super::quiet::Quiet;
 use super::rng::Rng;
@@ -28,7 +30,9 @@ use super::witnesses::Witnesses;
 use super::written::Written;
 use rsl_core_node::NodeEvent;
 use rsl_core_protocol::engine::{Answer, Command, Event as EngineEvent, FetchId, QuestionId, StopReason};
-use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion, SetId};
+use rsl_core_protocol::types::{
+    self, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion, SetId,
+};
 
 pub(super) type Check = Result<(), Violation>;
 
@@ -82,6 +86,14 @@ pub(super) enum Event {
     Greet(End, usize),
     /// The operator takes the next step in the incident of the plan.
     Incident,
+    /// The operator repeats a step that had no effect.
+    Step(Step),
+    /// The next file of the snapshot with this number is copied.
+    CopyFile(usize),
+    /// The operator stops a removed member for good.
+    Retire(usize),
+    /// In a run with slips, the account is brought up to date.
+    Review,
     Heal,
     /// The liveness phase checks whether its goal is reached.
     Look,
@@ -106,6 +118,12 @@ pub(super) struct Conditions {
 
 /// A replica's machine.
 pub(super) struct Node {
+    /// The list of members that the operator has configured there.
+    pub(super) list: Option<Arc<MemberSet>>,
+    /// The machine is neither a spare nor retired.
+    pub(super) is_used: bool,
+    /// The operator has stopped the machine, so its replica does not restart by itself.
+    pub(super) is_stopped: bool,
     pub(super) disk: SimDisk,
     /// The database of an application with a state on disk.
     pub(super) store: Store,
@@ -139,6 +157,7 @@ pub(super) struct Node {
     pub(super) swapped_in: u64,
     pub(super) slips: Slips,
     pub(super) witnesses: Witnesses,
+    pub(super) seen: Seen,
 }
 
 /// The phase of the run. All phases after `Safety` check liveness.
@@ -171,6 +190,8 @@ pub(super) enum Phase {
     Beyond {
         until: Instant,
     },
+    /// The liveness phase of a run with slips.
+    Recovery(Recovery),
     Done,
 }
 
@@ -210,6 +231,9 @@ pub(super) struct World<'a> {
     /// How often a member became primary before the healing. Later promotions do not count, because the examination asks for them.
     pub(super) elected: u64,
     pub(super) course: Course,
+    pub(super) account: Account,
+    /// The clients write nothing before this time, unless the faults have ended.
+    pub(super) quiet_until: Instant,
 }
 
 impl<'a> World<'a> {
@@ -217,29 +241,6 @@ impl<'a> World<'a> {
         let configuration =
             Configuration { number: 1, initial_decree: Decree::ZERO, members: plan.members() };
         let course = Course::default();
-        let node = |version: &ProtocolVersion| Node {
-            disk: SimDisk::with_directory(Path::new(DIRECTORY)),
-            store: Store::default(),
-            build: Build::first(plan, &course.mended),
-            has_lost_store: false,
-            last_stop: None,
-            version: *version,
-            process: None,
-            loaded_at: None,
-            incarnation: 0,
-            conditions: Conditions::default(),
-            standing: Standing::New,
-            written: Written::default(),
-            durable_log: None,
-            has_suffered: false,
-            has_refused: false,
-            needs_progress: false,
-            is_stranded: false,
-            would_found_alone: false,
-            slips: Slips::default(),
-            witnesses: Witnesses::default(),
-            swapped_in: 0,
-        };
         let mut world = World {
             plan: plan.clone(),
             rng: Rng::new(plan.seed, 2),
@@ -247,8 +248,8 @@ impl<'a> World<'a> {
             events: BTreeMap::new(),
             serial: 0,
             network: Network::new(plan.weather, plan.long_packet_takes),
-            nodes: plan.versions.iter().map(node).collect(),
-            checker: Checker::new(plan.models.clone(), &configuration, plan.seed),
+            nodes: Vec::new(),
+            checker: Checker::new(&configuration, plan.seed, plan.slips.is_some()),
             trace,
             counts: Counts::default(),
             phase: Phase::Safety,
@@ -265,7 +266,20 @@ impl<'a> World<'a> {
             deposed: 0,
             elected: 0,
             course,
+            account: Account::new(plan),
+            quiet_until: Instant(0),
         };
+        for node in 0..plan.size() {
+            world.add_machine(
+                plan::node(node),
+                0,
+                (node < plan.initial && !plan.bootstrap).then(|| plan.members()),
+            );
+            world.nodes[node].is_used = plan.slips.is_none_or(|slips| node < slips.first_spare);
+        }
+        if plan.slips.is_some() {
+            world.after(REVIEW_INTERVAL, Event::Review);
+        }
         world.plan_incident();
         for node in 0..world.nodes.len() {
             let after = world.rng.millis(0, 2_000);
@@ -281,6 +295,51 @@ impl<'a> World<'a> {
         world.after(Duration::ZERO, Event::Client);
         world.after(plan.safety, Event::Heal);
         world
+    }
+
+    /// Adds a machine to the first or the second set. Returns its number.
+    pub(super) fn add_machine(
+        &mut self,
+        member: types::Node,
+        set: usize,
+        list: Option<Arc<MemberSet>>,
+    ) -> usize {
+        let node = self.nodes.len();
+        self.nodes.push(Node {
+            list,
+            is_used: true,
+            is_stopped: false,
+            seen: Seen::new(),
+            disk: SimDisk::with_directory(Path::new(DIRECTORY)),
+            store: Store::default(),
+            build: Build::first(&self.plan, &self.course.mended),
+            has_lost_store: false,
+            last_stop: None,
+            version: self.plan.versions.get(node).copied().unwrap_or(ProtocolVersion::V6),
+            process: None,
+            loaded_at: None,
+            incarnation: 0,
+            conditions: Conditions::default(),
+            standing: Standing::New,
+            written: Written::default(),
+            durable_log: None,
+            has_suffered: false,
+            has_refused: false,
+            needs_progress: false,
+            is_stranded: false,
+            would_found_alone: false,
+            slips: Slips::default(),
+            witnesses: Witnesses::default(),
+            swapped_in: 0,
+        });
+        self.checker.add_machine(self.plan.models.get(node) == Some(&true));
+        self.network.addresses.add(member, set);
+        node
+    }
+
+    /// The member id with which a machine starts.
+    pub(super) fn id_of(&self, node: usize) -> MemberId {
+        self.network.addresses.of(node).id
     }
 
     pub(super) const fn now(&self) -> Instant {
@@ -319,14 +378,19 @@ impl<'a> World<'a> {
                     self.counts.undetected += 1;
                     return Ok(());
                 }
+                Err(violation) if self.plan.slips.is_some() => {
+                    self.explain_account();
+                    return Err(violation);
+                }
                 result => result?,
             }
             while let Some((at, end, connection)) = self.network.take_closed() {
                 self.at(at, Event::ConnectionEnded(end, connection));
             }
             while let Some((end, node)) = self.network.take_broken() {
-                self.arrive(end, NodeEvent::Reset(member(node)));
-                if self.process(end).is_some_and(|process| process.announced.contains(&node)) {
+                let Some(peer) = self.peer_at(end, node) else { continue };
+                self.arrive(end, NodeEvent::Reset(peer));
+                if self.process(end).is_some_and(|process| process.announced.contains(&peer)) {
                     self.after(REDIAL_INTERVAL, Event::Greet(end, node));
                 }
             }
@@ -425,8 +489,10 @@ impl<'a> World<'a> {
             Event::Flushed(end) => self.flushed(end),
             Event::Deliver(delivery) => self.deliver(&delivery),
             Event::Traffic(end, node, delivery) => {
-                if self.network.carries(&delivery, self.now) {
-                    self.arrive(end, NodeEvent::Engine(EngineEvent::Traffic(member(node))));
+                if let Some(peer) =
+                    self.peer_at(end, node).filter(|_| self.network.carries(&delivery, self.now))
+                {
+                    self.arrive(end, NodeEvent::Engine(EngineEvent::Traffic(peer)));
                 }
                 Ok(())
             }
@@ -443,7 +509,7 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Closed(end, node) => {
-                self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(node))));
+                self.report_closed(end, node);
                 Ok(())
             }
             Event::ConnectionEnded(end, connection) => {
@@ -492,10 +558,17 @@ impl<'a> World<'a> {
                 self.after(Duration::from_secs(1), Event::Heal);
                 Ok(())
             }
-            Event::Heal => {
-                self.heal();
+            Event::Step(step) => self.take_step(&step),
+            Event::CopyFile(number) => {
+                self.copy_file(number);
                 Ok(())
             }
+            Event::Retire(node) => {
+                self.retire(node);
+                Ok(())
+            }
+            Event::Review => self.review_members(),
+            Event::Heal => self.heal(),
             Event::Look => self.look(),
             Event::Care => self.care(),
         }

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Driver;
 use super::account::Branch;
-use super::healing::Phase;
 use crate::checker::Violation;
-use crate::member::Member;
-use crate::world::Check;
+use crate::machine::Call;
+use crate::network::End;
+use crate::world::{Check, Event, Phase, World};
 use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// After this much contact with a serving member, a member must have stopped acknowledging requests in its own fork.
@@ -16,26 +15,45 @@ const FORK_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this much contact, two members with different states must not both be ready.
 pub(super) const FORK_DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-impl Driver<'_> {
+impl World<'_> {
+    /// Checks a call of a running process to its application, which the tree of states has followed.
+    pub(crate) fn watch_call(&mut self, End { node: host, .. }: End, call: &Call) -> Check {
+        if self.plan.slips.is_none() {
+            return Ok(());
+        }
+        self.update_seen(host);
+        let has_answered = &mut self.nodes[host].seen.has_answered;
+        match call {
+            Call::Answered(_, cookies, _) => *has_answered = cookies.iter().any(|cookie| !cookie.is_none()),
+            Call::Finished(vote, state) if std::mem::take(has_answered) && state.is_some() => {
+                self.acknowledged(host, vote.decree())?;
+            }
+            _ => {}
+        }
+        self.check_set(host)
+    }
+
     /// Checks and records that a host has answered requests of its clients in its present state.
-    pub(super) fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
-        let (set, state, now) = (self.hosts[host].set, self.hosts[host].state, self.now);
-        self.counts.acknowledged += 1;
-        self.note(host, || format!("acknowledges {state:?} at {decree}"));
-        let identity = self.hosts[host].member().and_then(Member::set);
+    fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
+        let (set, state, now) = (self.network.addresses.set_of(host), self.nodes[host].seen.state, self.now);
+        self.trace
+            .note(now, &[51, host as u64], || format!("node {host} acknowledges {state:?} at {decree}"));
+        let identity = self.nodes[host].set_identity();
         if let Some(identity) =
             identity.filter(|identity| !self.account.identities.iter().any(|known| known.contains(identity)))
         {
             self.account.identities[set].push(identity);
         }
-        let Some(own) = self.hosts[host].configuration.clone().filter(|_| set == 0) else { return Ok(()) };
-        let fits = |branch: &Branch| self.histories.fit(state, branch.tip);
+        let Some(own) = self.nodes[host].seen.configuration.clone().filter(|_| set == 0) else {
+            return Ok(());
+        };
+        let fits = |branch: &Branch| self.checker.histories.fit(state, branch.tip);
         let index = match self.account.branches.iter().position(fits) {
             Some(index) => index,
             None => self.begin_branch(host, decree)?,
         };
         let branch = &mut self.account.branches[index];
-        if self.histories.contains(state, branch.tip) {
+        if self.checker.histories.contains(state, branch.tip) {
             *branch = Branch { tip: state, acknowledged_at: now };
         }
         let is_new = own.number > self.account.number
@@ -45,10 +63,10 @@ impl Driver<'_> {
             self.enter(own.number, own.initial_decree, &own.members);
         }
         if index == 0 {
-            let has_voted = |host: &usize| self.hosts[*host].accepted > self.account.begins;
+            let has_voted = |host: &usize| self.nodes[*host].seen.accepted > self.account.begins;
             self.account.voters = self.first_set().filter(has_voted).collect();
         }
-        if index == 0 && (host == self.scenario.twin() || own.members != self.account.members) {
+        if index == 0 && (Some(host) == self.account.twin || own.members != self.account.members) {
             // A twin or a host with another list has acknowledged first, so the fork will show at a member that has lost nothing.
             self.account.is_refounded |= self.could_found(host);
             self.account.is_beyond |= self.could_found(host) || self.could_go_unnoticed(host);
@@ -60,14 +78,15 @@ impl Driver<'_> {
     fn enter(&mut self, number: u32, begins: Decree, members: &Arc<MemberSet>) {
         let earlier = std::mem::replace(&mut self.account.members, Arc::clone(members));
         (self.account.number, self.account.begins) = (number, begins);
-        for host in 0..self.scenario.twin() {
-            let id = self.hosts[host].node.id;
+        for host in 0..self.plan.size() {
+            let id = self.id_of(host);
             if earlier.contains(id)
                 && !members.contains(id)
                 && !self.account.is_restored
+                && self.is_mixed_up()
                 && self.rng.chance(700)
             {
-                self.retire(host);
+                self.after(Duration::ZERO, Event::Retire(host));
             }
         }
     }
@@ -76,45 +95,48 @@ impl Driver<'_> {
     fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
         if let Some(main) = self.account.branches.first() {
             let Some(excuse) = self.excuse(host) else {
-                let has_main = |other: &usize| self.histories.contains(self.hosts[*other].state, main.tip);
+                let has_main =
+                    |other: &usize| self.checker.histories.contains(self.nodes[*other].seen.state, main.tip);
                 let rival =
-                    self.first_set().filter(has_main).find(|other| self.hosts[*other].admits_requests());
+                    self.first_set().filter(has_main).find(|other| self.nodes[*other].admits_requests());
                 let text = format!(
-                    "host {host} acknowledges {decree} in a history that lacks acknowledged requests"
+                    "node {host} acknowledges {decree} in a history that lacks acknowledged requests"
                 );
                 return Err(match rival {
                     Some(rival) => {
-                        Violation::new("two histories", format!("{text}, while host {rival} serves"))
+                        Violation::new("two histories", format!("{text}, while node {rival} serves"))
                     }
                     None if self.account.is_restored => Violation::new("stale leader", text),
                     None => Violation::new("lost request", text),
                 });
             };
-            self.note(host, || format!("begins another history: {excuse}"));
+            self.trace.note(self.now, &[52, host as u64], || {
+                format!("node {host} begins another history: {excuse}")
+            });
             self.account.is_refounded |= self.could_found(host);
             (self.account.is_beyond, self.counts.undetected) = (true, 1);
         }
-        self.account.branches.push(Branch { tip: self.hosts[host].state, acknowledged_at: self.now });
+        self.account.branches.push(Branch { tip: self.nodes[host].seen.state, acknowledged_at: self.now });
         Ok(self.account.branches.len() - 1)
     }
 
     /// Checks that two histories do not both continue once their members are in contact. No excuse covers that.
     fn check_own_history(&self, host: usize, index: usize) -> Check {
-        let lately = self.scenario.plan.load * 4;
+        let lately = self.plan.load * 4;
         let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
         for (_, branch) in others.filter(|(_, branch)| self.now.since(branch.acknowledged_at) < lately) {
             let has_reached = |other: &usize| {
                 let is_long = |since: Option<&_>| {
                     since.is_some_and(|since| self.now.since(*since) >= FORK_STOP_TIMEOUT)
                 };
-                self.hosts[*other].admits_requests()
-                    && self.histories.contains(self.hosts[*other].state, branch.tip)
-                    && is_long(self.network.contacts.get(&(*other, host)))
+                self.nodes[*other].admits_requests()
+                    && self.checker.histories.contains(self.nodes[*other].seen.state, branch.tip)
+                    && is_long(self.account.contacts.get(&(*other, host)))
                     && is_long(self.account.forked.get(&(host.min(*other), host.max(*other))))
             };
             if let Some(other) = self.first_set().find(has_reached).filter(|_| !self.account.has_short_fork) {
                 let text = format!(
-                    "host {host} acknowledges a history of its own, though host {other} serves and has reached it"
+                    "node {host} acknowledges a history of its own, though node {other} serves and has reached it"
                 );
                 return Err(Violation::new("own history", text));
             }
@@ -124,19 +146,19 @@ impl Driver<'_> {
 
     /// Whether two hosts belong to different sets, because one was founded in a way that nobody could prevent.
     fn are_two_sets(&self, one: usize, other: usize) -> bool {
-        let set = |host: usize| self.hosts[host].member().and_then(Member::set);
+        let set = |host: usize| self.nodes[host].set_identity();
         set(one) != set(other)
             && (self.account.is_refounded || self.could_found(one) || self.could_found(other))
     }
 
     pub(super) fn compare_members(&mut self) -> Check {
         let earlier = std::mem::take(&mut self.account.forked);
-        for &(from, to) in self.network.contacts.keys() {
+        for &(from, to) in self.account.contacts.keys() {
             let pair @ (one, other) = (from.min(to), from.max(to));
-            let hosts = [&self.hosts[one], &self.hosts[other]];
-            let fork = self.histories.fork(hosts[0].position(), hosts[1].position());
+            let hosts = [&self.nodes[one], &self.nodes[other]];
+            let fork = self.checker.histories.fork(hosts[0].seen.position(), hosts[1].seen.position());
             let Some(decree) =
-                fork.filter(|_| hosts.iter().all(|host| host.set == 0) && !self.are_two_sets(one, other))
+                fork.filter(|_| self.are_of_first_set(one, other) && !self.are_two_sets(one, other))
             else {
                 continue;
             };
@@ -147,7 +169,7 @@ impl Driver<'_> {
             {
                 if !self.account.has_short_fork {
                     let text =
-                        format!("hosts {one} and {other} are ready, with different states since {decree}");
+                        format!("nodes {one} and {other} are ready, with different states since {decree}");
                     return Err(Violation::new("ready and different", text));
                 }
                 (self.account.is_beyond, self.counts.undetected) = (true, 1);
@@ -157,32 +179,30 @@ impl Driver<'_> {
     }
 
     /// Checks that a host has neither requests nor the identity of the other set.
-    pub(super) fn check_set(&mut self, host: usize) -> Check {
-        let (known, other) = (&self.hosts[host], 1 - self.hosts[host].set);
-        let has_identity = known
-            .member()
-            .and_then(Member::set)
-            .is_some_and(|own| self.account.identities[other].contains(&own));
+    pub(crate) fn check_set(&mut self, host: usize) -> Check {
+        let (known, other) = (&self.nodes[host], 1 - self.network.addresses.set_of(host));
+        let has_identity =
+            known.set_identity().is_some_and(|own| self.account.identities[other].contains(&own));
         // In a set of two, a wiped member cannot detect that its only peer belongs to the other set.
-        let has_one_peer = known.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
+        let has_one_peer = known.seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
         if has_identity
             && has_one_peer
-            && known.loss.is_some()
-            && self.scenario.second_set.as_ref().is_some_and(|set| set.has_same_ids)
+            && known.seen.loss.is_some()
+            && self.account.second_set.is_some_and(|set| set.has_same_ids)
         {
             (self.phase, self.counts.undetected) = (Phase::Done, 1);
             return Ok(());
         }
-        if self.histories.has_requests_of(known.state, other) {
+        if self.checker.histories.has_requests_of(known.seen.state, other) {
             return Err(Violation::new(
                 "foreign data",
-                format!("host {host} has applied requests of the other set"),
+                format!("node {host} has applied requests of the other set"),
             ));
         }
         if has_identity {
             return Err(Violation::new(
                 "foreign identity",
-                format!("host {host} has taken the identity of the other set"),
+                format!("node {host} has taken the identity of the other set"),
             ));
         }
         Ok(())

@@ -2,111 +2,117 @@
 
 use std::time::Duration;
 
-use super::Driver;
 use super::account::Loss;
 use super::checks::FORK_DETECTION_TIMEOUT;
-use super::hosts::Host;
 use crate::checker::Violation;
-use crate::world::Check;
+use crate::world::{Check, Node, Phase, World};
 use rsl_core_protocol::types::{Instant, MemberSet};
 
-/// The time for copies and the restarts after them, which the set gets in addition to ten election delays.
+/// The time for copies and the restarts after them, which the set gets in addition to the bound of an outage.
 const COPY_ALLOWANCE: Duration = Duration::from_secs(3);
 
-/// The phase of a run. Each phase after the slips holds the time at which it began.
+/// The liveness phase of a run with slips.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    Slips,
-    /// The set has to serve.
-    Healed(Instant),
-    /// The members compare their histories, and old directories catch up.
-    Settling(Instant),
-    /// The set has to serve without its primary.
-    FailOver(Instant),
-    Done,
+pub(crate) struct Recovery {
+    stage: Stage,
+    /// When the stage began, and how many checkpoints and states had been copied by then.
+    since: Instant,
+    copied: u64,
 }
 
-impl Driver<'_> {
-    pub(super) fn advance(&mut self) -> Check {
-        let (now, plan) = (self.now, &self.scenario.plan);
-        let limit = plan.settings.election_delay * 10 + COPY_ALLOWANCE + plan.load * 2;
-        // A request that was under way when the phase began proves nothing.
-        let has_served = |since: Instant| {
-            self.account
-                .branches
-                .first()
-                .is_some_and(|branch| branch.acknowledged_at > since + Duration::from_millis(100))
-        };
-        match self.phase {
-            Phase::Slips if now >= Instant(0) + self.scenario.heals_at => self.heal()?,
-            Phase::Healed(since) if has_served(since) => self.phase = Phase::Settling(now),
-            Phase::Healed(since) if now.since(since) > limit => {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The set has to serve.
+    Healed,
+    /// The members compare their histories, and old directories catch up.
+    Settling,
+    /// The set has to serve without its primary.
+    FailOver,
+}
+
+impl World<'_> {
+    fn begin_stage(&mut self, stage: Stage) {
+        self.phase =
+            Phase::Recovery(Recovery { stage, since: self.calm_at(|_| true), copied: self.counts.copied });
+    }
+
+    pub(crate) fn watch_recovery(&mut self, Recovery { stage, since, copied }: Recovery) -> Check {
+        let lasted = self.now.since(since);
+        let limit = self.time_bound(self.counts.copied - copied) + COPY_ALLOWANCE + self.plan.load * 2;
+        // A request that was under way when the stage began proves nothing.
+        let main = self.account.branches.first();
+        let has_served = main.is_some_and(|main| main.acknowledged_at > since + Duration::from_millis(100));
+        match stage {
+            Stage::Healed if has_served => self.begin_stage(Stage::Settling),
+            Stage::Healed if lasted > limit => {
                 self.demand_service("no service", "when the slips have ended")?;
-                self.phase = Phase::Settling(now);
+                self.begin_stage(Stage::Settling);
             }
-            Phase::Settling(since) if now.since(since) > FORK_DETECTION_TIMEOUT + Duration::from_secs(2) => {
-                self.settle(now.since(since) > FORK_DETECTION_TIMEOUT + limit)?;
+            Stage::Settling if lasted > FORK_DETECTION_TIMEOUT + Duration::from_secs(2) => {
+                self.settle(lasted > FORK_DETECTION_TIMEOUT + limit)?;
             }
-            Phase::FailOver(since) if has_served(since) => self.phase = Phase::Done,
-            Phase::FailOver(since) if now.since(since) > limit => {
+            Stage::FailOver if has_served => self.phase = Phase::Done,
+            Stage::FailOver if lasted > limit => {
                 self.demand_service("no fail-over", "after the death of the primary")?;
                 self.phase = Phase::Done;
             }
-            Phase::Slips | Phase::Healed(_) | Phase::Settling(_) | Phase::FailOver(_) | Phase::Done => {}
+            Stage::Healed | Stage::Settling | Stage::FailOver => {}
         }
         Ok(())
     }
 
-    fn heal(&mut self) -> Check {
-        self.trace.note(self.now, &[], || "the slips end".to_owned());
-        (self.phase, self.quiet_until) = (Phase::Healed(self.now), self.now);
-        for host in self.scenario.twin()..self.hosts.len() {
+    /// Stops the twin and the second set, corrects the lists, and starts all members.
+    pub(crate) fn end_slips(&mut self) -> Check {
+        self.mix_up();
+        for host in self.plan.size()..self.nodes.len() {
             self.retire(host);
         }
-        for host in 0..self.scenario.twin() {
-            self.hosts[host].isolated_until = self.now;
-            if host < self.scenario.founders {
-                self.correct_list(host)?;
+        for host in 0..self.plan.size() {
+            // The operator replaces a build that has refused a checkpoint, and restarts a replica whose files are deleted.
+            if self.nodes[host].has_refused || self.nodes[host].slips.has_deleted_files() {
+                self.stop_machine(host);
             }
-            self.start(host)?;
+            self.correct_list(host)?;
+            self.start_machine(host)?;
         }
+        self.begin_stage(Stage::Healed);
         Ok(())
     }
 
     /// Whether the hosts that have lost nothing and have not forked are a majority, also in each proposed configuration.
-    fn has_sound_majority(&self) -> bool {
+    fn has_whole_majority(&self) -> bool {
         let account = &self.account;
         let is_sound = |host: usize| {
-            let known = &self.hosts[host];
+            let known = &self.nodes[host];
             // A checkpoint may have made a wrong list permanent.
             let keeps_list = account.relisted.contains(&host)
-                && known.configuration.as_ref().is_none_or(|own| own.members != account.members);
+                && known.seen.configuration.as_ref().is_none_or(|own| own.members != account.members);
             // Before the first request the founders have had nothing to lose.
-            let is_founder =
-                account.branches.is_empty() && self.counts.lost == 0 && host < self.scenario.founders;
+            let is_founder = account.branches.is_empty() && !account.has_loss && host < self.plan.initial;
             // An unnoticed old directory may have committed empty decrees in place of the decrees that this member has.
             let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
-                || (account.was_blind && known.member().is_some_and(|member| member.machine.state.differs()));
+                || (account.was_blind && known.has_stopped());
             // After a restore, a member that starts late may still tell a ready member that its snapshot was older.
             let is_told =
-                account.is_restored && known.member().is_some_and(|member| member.node.core().must_relearn());
+                account.is_restored && known.process.as_ref().is_some_and(|member| member.must_relearn());
             known.is_used
+                && !known.is_stranded
+                && self.is_intact(host)
                 && !is_told
                 && !is_outvoted
-                && (known.loss.is_none() || is_founder)
+                && (known.seen.loss.is_none() || is_founder)
                 && !keeps_list
                 && self.follows_set(host)
         };
         let has_majority = |members: &MemberSet| {
-            members.has_majority(|id| {
-                (0..self.scenario.twin()).any(|host| self.hosts[host].node.id == id && is_sound(host))
-            })
+            members
+                .has_majority(|id| (0..self.plan.size()).any(|host| self.id_of(host) == id && is_sound(host)))
         };
         let mut open = account.proposed.iter().filter(|(number, _)| *number > account.number);
         // After a restore every member has lost something, and a late one may truthfully tell the others so.
-        let is_old = |host: &Host| host.is_used && matches!(host.loss, Some((Loss::Old { .. }, _)));
+        let is_old = |host: &Node| host.is_used && matches!(host.seen.loss, Some((Loss::Old { .. }, _)));
         let has_forked = self.first_set().any(|host| !self.follows_set(host));
-        let is_restoring = account.is_restored && (has_forked || self.hosts.iter().any(is_old));
+        let is_restoring = account.is_restored && (has_forked || self.nodes.iter().any(is_old));
         !is_restoring
             && !account.has_short_fork
             && has_majority(&account.members)
@@ -114,11 +120,10 @@ impl Driver<'_> {
     }
 
     fn demand_service(&mut self, rule: &'static str, when: &str) -> Check {
-        if self.has_sound_majority() {
-            return Err(Violation::new(
-                rule,
-                format!("a majority that has lost nothing does not serve {when}"),
-            ));
+        if self.has_whole_majority() {
+            let text =
+                format!("a majority that has lost nothing does not serve {when}: {}", self.describe_nodes());
+            return Err(Violation::new(rule, text));
         }
         self.counts.beyond += 1;
         Ok(())
@@ -126,41 +131,49 @@ impl Driver<'_> {
 
     /// Wipes the members that have forked, waits for the other old directories, and then kills the primary.
     fn settle(&mut self, is_overdue: bool) -> Check {
-        let Some(primary) = self.primary().filter(|_| self.has_sound_majority()) else {
-            if is_overdue || !self.has_sound_majority() {
+        let Some(primary) = self.primary().filter(|_| self.has_whole_majority()) else {
+            if is_overdue || !self.has_whole_majority() {
                 self.demand_service("no service", "for long with the members that it had")?;
                 self.phase = Phase::Done;
             }
             return Ok(());
         };
         let mut waits = false;
-        for host in 0..self.scenario.twin() {
-            let known = &self.hosts[host];
-            let is_member = known.is_used && self.account.members.contains(known.node.id);
-            if !is_member || !matches!(known.loss, Some((Loss::Old { .. }, _))) {
+        for host in 0..self.plan.size() {
+            let known = &self.nodes[host];
+            let is_member = known.is_used && self.account.members.contains(self.id_of(host));
+            if !is_member || !matches!(known.seen.loss, Some((Loss::Old { .. }, _))) {
                 continue;
             }
             // Empty decrees of the member's own are a fork too. No state shows that fork, but the member stops for it.
-            let has_stopped = known.member().is_some_and(|member| member.machine.state.differs());
+            let has_stopped = known.has_stopped();
             // The member has also forked if it won an election alone, with a ballot above those in the log that it has to fetch.
-            let has_outbid = is_overdue && known.worked_at.is_some();
+            let has_outbid = is_overdue && known.seen.worked_at.is_some();
             // "Neither counts the other, and no new set begins, until you correct the list". Here a checkpoint has made the list permanent.
             let keeps_list = self.account.relisted.contains(&host)
-                && known.configuration.as_ref().is_some_and(|own| {
+                && known.seen.configuration.as_ref().is_some_and(|own| {
                     own.number == self.account.number && own.members != self.account.members
                 });
-            if self.histories.fork(known.position(), self.hosts[primary].position()).is_some()
+            if self
+                .checker
+                .histories
+                .fork(known.seen.position(), self.nodes[primary].seen.position())
+                .is_some()
                 || (is_overdue && keeps_list)
                 || (has_stopped || has_outbid) && self.could_go_unnoticed(host)
             {
-                self.note(host, || "has forked, and is wiped".to_owned());
-                self.wipe(host, false);
-                self.start(host)?;
+                self.trace
+                    .note(self.now, &[53, host as u64], || format!("node {host} has forked, and is wiped"));
+                self.wipe_machine(host, false);
+                self.start_machine(host)?;
             } else if is_overdue {
-                let why = known.member().and_then(|member| member.node.unready(self.now));
+                let why = known
+                    .process
+                    .as_ref()
+                    .and_then(|member| member.node.unready(member.clock.shows(self.now)));
                 return Err(Violation::new(
                     "old directory stays out",
-                    format!("host {host} does not take part again: {why:?}"),
+                    format!("node {host} does not take part again: {why:?}"),
                 ));
             } else {
                 waits = true;
@@ -168,7 +181,11 @@ impl Driver<'_> {
         }
         if !waits {
             self.retire(primary);
-            self.phase = if self.has_sound_majority() { Phase::FailOver(self.now) } else { Phase::Done };
+            if self.has_whole_majority() {
+                self.begin_stage(Stage::FailOver)
+            } else {
+                self.phase = Phase::Done
+            }
         }
         Ok(())
     }

@@ -2,12 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use crate::checker::Violation;
+use crate::machine::{Call, StateAt};
+use crate::service::payload_of;
+use crate::world::Check;
 use rsl_core_protocol::types::Decree;
+
+/// How the requests of the clients of a second set begin.
+pub(crate) const SECOND_SET_REQUEST: &str = "second ";
 
 /// A place in the tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct State(usize);
 
+#[derive(Debug)]
 struct Entry {
     before: State,
     depth: usize,
@@ -17,30 +25,56 @@ struct Entry {
     sets: [bool; 2],
 }
 
-pub(super) struct Histories {
+#[derive(Debug)]
+pub(crate) struct Histories {
     /// The first entry is the empty state.
     entries: Vec<Entry>,
     by_digest: BTreeMap<[u64; 2], State>,
+    /// The state of the latest process of each machine.
+    present: BTreeMap<usize, State>,
 }
 
 impl Histories {
-    pub(super) fn new() -> Histories {
+    pub(crate) fn new() -> Histories {
         let empty = Entry { before: State(0), depth: 0, decree: Decree::ZERO, sets: [false; 2] };
-        Histories { entries: vec![empty], by_digest: BTreeMap::new() }
+        Histories { entries: vec![empty], by_digest: BTreeMap::new(), present: BTreeMap::new() }
     }
 
-    pub(super) fn find(&self, [count, hash, ..]: [u64; 4]) -> Option<State> {
+    pub(super) fn state_of(&self, node: usize) -> State {
+        self.present.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Records that a process begins, with the state that its store has.
+    pub(crate) fn begin(&mut self, node: usize, stored: Option<StateAt>) {
+        self.present.insert(node, stored.and_then(|(_, digest)| self.find(digest)).unwrap_or_default());
+    }
+
+    /// Follows a process's call to its application.
+    pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
+        let state = match call {
+            Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
+                let is_of = |client: &str| {
+                    let begins = |request: &[u8]| request.starts_with(client.as_bytes());
+                    vote.request_slices().any(|request| begins(request) || begins(payload_of(request)))
+                };
+                self.after(self.state_of(node), *decree, *digest, ["request ", SECOND_SET_REQUEST].map(is_of))
+            }
+            Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
+                let text = || format!("node {node} loads a state of {decree} that nobody had");
+                self.find(*digest).ok_or_else(|| Violation::new("unknown state", text()))?
+            }
+            _ => return Ok(()),
+        };
+        self.present.insert(node, state);
+        Ok(())
+    }
+
+    fn find(&self, [count, hash, ..]: [u64; 4]) -> Option<State> {
         if count == 0 { Some(State(0)) } else { self.by_digest.get(&[count, hash]).copied() }
     }
 
     /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had requests in the decree.
-    pub(super) fn after(
-        &mut self,
-        before: State,
-        decree: Decree,
-        digest: [u64; 4],
-        sets: [bool; 2],
-    ) -> State {
+    fn after(&mut self, before: State, decree: Decree, digest: [u64; 4], sets: [bool; 2]) -> State {
         self.find(digest).unwrap_or_else(|| {
             let (earlier, state) = (&self.entries[before.0], State(self.entries.len()));
             let sets = [0, 1].map(|set| sets[set] || earlier.sets[set]);

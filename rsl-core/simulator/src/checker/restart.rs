@@ -46,12 +46,17 @@ impl Checker {
         facts.entered = None;
         facts.has_voted = false;
         facts.tokens.clear();
-        let position = accepted.position();
+        let (position, configuration) = (accepted.position(), accepted.header().configuration);
         if promised < facts.promised {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
-        while facts.kept.last().is_some_and(|(decree, ballot)| self.history.is_void(*decree, *ballot)) {
+        // Without the one history, the checker knows only that votes in flight of an earlier configuration may be void.
+        let may_be_void =
+            |vote: &(Decree, Ballot)| facts.linked.get(vote).is_some_and(|number| *number < configuration);
+        while facts.kept.last().is_some_and(|vote| {
+            self.history.is_void(vote.0, vote.1) || (self.is_mixed_up && may_be_void(vote))
+        }) {
             facts.kept.pop_last();
         }
         let newest = facts.kept.last().copied().unwrap_or_default();
@@ -152,7 +157,8 @@ mod tests {
         let durable = |decree: u64| &votes[usize::try_from(decree).unwrap()];
         let configuration =
             Configuration { number: 1, initial_decree: Decree::ZERO, members: member_set(0..3) };
-        let mut checker = Checker::new(vec![false], &configuration, 0);
+        let mut checker = Checker::new(&configuration, 0, false);
+        checker.add_machine(false);
         let mut append =
             |seq, vote: Vote| checker.appended(0, AppendSeq(seq), &Record::Vote(vote), false).unwrap();
         (1..=5).for_each(|decree| append(decree, durable(decree).clone()));

@@ -1,10 +1,19 @@
 //! Copies of directories, as an operator makes them.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use super::SimDisk;
+use super::{Condition, SimDisk};
 
 impl SimDisk {
+    /// A copy of the whole disk as a process would read it now, with its damage.
+    pub(crate) fn image(&self) -> SimDisk {
+        let condition = Condition { stand_in: None, ..self.condition.lock().clone() };
+        let image = SimDisk { disk: self.fork(), condition: Arc::new(condition.into()) };
+        image.settle();
+        image
+    }
+
     /// Copies everything below `from` on another disk, as a process there would read it now.
     pub(crate) fn copy_from(&self, other: &SimDisk, from: &Path, to: &Path) {
         let moved = |path: &Path| path.strip_prefix(from).ok().map(|rest| to.join(rest));

@@ -106,7 +106,11 @@ impl Plan {
     pub(crate) fn defaults_of_start(&self, node: usize, rng: &mut Rng) -> Option<Defaults> {
         let other = self.other_defaults.filter(|_| rng.chance(500));
         // A legacy primary sends no heartbeats that are frequent enough for the short election delay of a new service.
-        if self.models[node] { other.or(self.defaults).map(|_| Defaults::Ported) } else { other }
+        if self.models.get(node) == Some(&true) {
+            other.or(self.defaults).map(|_| Defaults::Ported)
+        } else {
+            other
+        }
     }
 
     /// The longest election delay of any member. With drawn settings, a longer retry interval or timeout counts instead.

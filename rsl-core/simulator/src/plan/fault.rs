@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::Step;
 use crate::disk::{Crash, Harm, Loss};
 use crate::misreport::Misreport;
 use crate::rng::Rng;
@@ -109,6 +110,8 @@ pub(crate) enum Fault {
     CopyState { node: usize, source: usize },
     /// The replica reports one wrong value for the rest of the run, even after the healing [HARD-391].
     Misreport { node: usize, says: Misreport },
+    /// A step of an operator who makes slips.
+    Step(Step),
 }
 
 impl Fault {

@@ -187,6 +187,7 @@ impl Plan {
             copy_takes: Duration::ZERO,
             long_packet_takes: Duration::ZERO,
             faults: faults(rng, &kinds, nodes, delay, safety),
+            slips: None,
             follow_ups: rng.pick(&[0, 0, 200, 500]),
             interruptions: rng.pick(&[0, 0, 100, 400]),
         }

@@ -100,6 +100,8 @@ pub(crate) struct Population {
     by_token: BTreeMap<u64, usize>,
     by_request: BTreeMap<u64, usize>,
     audit: Audit,
+    /// The audit sees every execution. It knows one history, so it ends with the first slip.
+    pub(crate) is_audited: bool,
     /// How often a member has answered a repeat: from its table at once, and when it executed the repeat.
     pub(crate) repeats_kept_out: u64,
     pub(crate) repeats_executed: u64,
@@ -119,6 +121,7 @@ impl Population {
             by_token: BTreeMap::new(),
             by_request: BTreeMap::new(),
             audit: Audit::default(),
+            is_audited: true,
             repeats_kept_out: 0,
             repeats_executed: 0,
         }
@@ -212,7 +215,9 @@ impl Population {
             Admission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
             Admission::Known(answer) => {
                 self.repeats_kept_out += 1;
-                self.audit.repeated(numbered, core.state().next_position(), &answer)?;
+                if self.is_audited {
+                    self.audit.repeated(numbered, core.state().next_position(), &answer)?;
+                }
             }
             Admission::NotLeader | Admission::Recovering => {}
         }

@@ -1,35 +1,40 @@
-//! What a seed determines: a set, its settings, and a few incidents, each a series of steps at random times.
+//! An operator's slips: a few episodes, each a series of steps at random times. `belonging.rs` performs and judges them.
 
 use std::time::Duration;
 
-use crate::plan::{Defaults, Plan, Profile, Service};
+use super::{Defaults, Fault, Plan, Profile, Service, Stop, Weather};
+use crate::disk::Crash;
 use crate::rng::Rng;
-use rsl_core_protocol::engine::{Parameters, Settings};
+use rsl_core_protocol::engine::Settings;
+use rsl_core_protocol::types::ProtocolVersion;
 
-/// The number of hosts after the founders that may join the set. Then follow the twin's host and the hosts of the second set.
-pub(super) const SPARES: usize = 3;
+/// The number of machines that stay switched off until the operator needs them.
+const SPARES: usize = 3;
 
-/// One thing that the operator or the world does. A number without a field name is a host.
-#[derive(Clone, Debug)]
-pub(super) enum Step {
+/// What a plan with slips has besides its steps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Slips {
+    /// The machines from this one on are spares.
+    pub(crate) first_spare: usize,
+    /// A replica is told whenever it cannot connect to a peer, as on a network that refuses connections at once.
+    pub(crate) reports_refusals: bool,
+}
+
+/// One thing that the operator does. A number without a field name is a machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
     Start(usize),
-    Kill(usize),
-    KillPrimary {
-        down: Duration,
-    },
-    Isolate {
-        host: usize,
-        lasts: Duration,
-    },
+    /// The machine stays down until a step starts it.
+    Stop(usize),
     /// The clients pause.
     Quiet(Duration),
-    Checkpoint,
     /// A change of the members. Without `add` and `remove`, the set enters a new configuration with the same members.
     Change {
         add: Option<usize>,
         remove: Option<usize>,
         attempts: u32,
     },
+    /// A second process with the id of a member starts at another address, on an empty directory or on a copy.
     Twin {
         of: usize,
         has_same_ip: bool,
@@ -68,14 +73,30 @@ pub(super) enum Step {
         host: usize,
         is_listed: bool,
     },
+    /// A second set begins in a network of its own. Its first member has the address of the founder `victim`.
+    SecondSet {
+        size: usize,
+        has_same_ids: bool,
+        victim: usize,
+    },
     /// The second set comes within reach, and one of its members has the address of the victim.
     TakeOver,
     /// The process at the victim's address ends, and the victim returns. The rest of the second set keeps connecting to that address.
     GiveBack,
 }
 
+impl Step {
+    /// Whether the step is no mistake, so that the set still has one history after it.
+    pub(crate) const fn is_ordinary(&self) -> bool {
+        matches!(
+            self,
+            Step::Start(_) | Step::Stop(_) | Step::Quiet(_) | Step::Change { .. } | Step::Snapshot { .. }
+        )
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+enum Kind {
     /// A restart, a checkpoint, a partition or a change of the members.
     Ordinary,
     Twin,
@@ -87,103 +108,109 @@ pub(super) enum Kind {
     SecondSet,
 }
 
-pub(super) struct Incident {
-    pub(super) kind: Kind,
-    pub(super) steps: Vec<(Duration, Step)>,
-}
+const SLIPS: [Kind; 7] = [
+    Kind::Twin,
+    Kind::Newcomers,
+    Kind::OtherList,
+    Kind::OldDirectory,
+    Kind::Restore,
+    Kind::Wipe,
+    Kind::SecondSet,
+];
 
-/// A second set that runs beside the first, initially in a separate network.
-pub(super) struct SecondSet {
-    pub(super) size: usize,
-    pub(super) has_same_ids: bool,
-    /// The founder of the first set whose address the second set's first member has.
-    pub(super) victim: usize,
-}
-
-pub(super) struct Scenario {
-    /// A plan of the main simulator. Only the load, and the fields that a [`Member`](crate::member::Member) reads, matter.
-    pub(super) plan: Plan,
-    pub(super) defaults: Defaults,
-    pub(super) founders: usize,
-    pub(super) second_set: Option<SecondSet>,
-    pub(super) incidents: Vec<Incident>,
-    /// When the slips end.
-    pub(super) heals_at: Duration,
-}
-
-impl Scenario {
-    pub(super) fn new(seed: u64) -> Scenario {
+impl Plan {
+    /// A small set with the shipped defaults on a sound network, with slips and a few ordinary events.
+    pub(super) fn belonging(seed: u64) -> Plan {
         let mut rng = Rng::new(seed, 40);
         let is_replicated = rng.chance(500);
         let defaults = if is_replicated || rng.chance(500) { Defaults::New } else { Defaults::Ported };
+        let is_new = defaults == Defaults::New;
         // A ported service gets longer steps, because its elections take so long that nothing would happen between short ones.
-        let unit = Duration::from_secs(if defaults == Defaults::New { 1 } else { 4 });
-        let mut plan = Plan::new(seed, Profile::Ci);
-        plan.settings =
-            Settings { max_log_len: rng.pick(&[16, 64, 256, 1024]) * 1024, ..defaults.settings() };
-        plan.service = Service { is_replicated, saves_aside: rng.chance(500), ..Service::default() };
-        (plan.node.queue_limit, plan.node.execution_limit) = (1 << 30, 1 << 30);
-        (plan.node.pipelining, plan.node.found_with_pipelining) = (false, defaults == Defaults::New);
+        let unit = Duration::from_secs(if is_new { 1 } else { 4 });
+        let initial = rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 4, 5]);
+        let mut plan = Plan {
+            models: vec![false; initial],
+            initial,
+            settings: Settings { max_log_len: rng.pick(&[16, 64, 256, 1024]) * 1024, ..defaults.settings() },
+            defaults: Some(defaults),
+            weather: Weather { jitter: rng.millis(0, 5), ..Weather::FAIR },
+            load: unit * rng.pick(&[2, 3, 6]) / 10,
+            reads: 10,
+            long_requests: false,
+            safety: Duration::ZERO,
+            frail: Vec::new(),
+            window: None,
+            liar: None,
+            service: Service { is_replicated, saves_aside: rng.chance(500), ..Service::default() },
+            checks_changes: is_new,
+            faults: Vec::new(),
+            ..Plan::new(seed, Profile::Ci)
+        }
+        .with_defaults();
+        plan.other_defaults = None;
+        (plan.node.pipelining, plan.node.found_with_pipelining) = (false, is_new);
         plan.node.waits_for_all_founders = rng.chance(400);
-        plan.load = unit * rng.pick(&[2, 3, 6]) / 10;
-
-        let founders = rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 4, 5]);
-        let second_set =
-            SecondSet { size: 1 + rng.index(3), has_same_ids: rng.chance(600), victim: rng.index(founders) };
-        let slips = [
-            Kind::Twin,
-            Kind::Newcomers,
-            Kind::OtherList,
-            Kind::OldDirectory,
-            Kind::Restore,
-            Kind::Wipe,
-            Kind::SecondSet,
-        ];
         let mut kinds = vec![Kind::Ordinary; rng.index(4)];
-        kinds.extend((0..rng.pick(&[0, 1, 1, 1, 1, 1, 2, 2])).map(|_| rng.pick(&slips)));
-        let second_set = kinds.contains(&Kind::SecondSet).then_some(second_set);
-        let victim = second_set.as_ref().map_or(0, |second| second.victim);
-        let mut author =
-            Author { rng, unit, founders, victim, snapshots: 0, at: Duration::ZERO, steps: Vec::new() };
-        let incidents: Vec<Incident> = kinds.into_iter().map(|kind| author.incident(kind)).collect();
-        let last = incidents.iter().flat_map(|incident| &incident.steps).map(|(at, _)| *at).max();
-        let heals_at = last.unwrap_or(unit * 8) + author.units(1, 12);
-        Scenario { plan, defaults, founders, second_set, incidents, heals_at }
+        kinds.extend((0..rng.pick(&[0, 1, 1, 1, 1, 1, 2, 2])).map(|_| rng.pick(&SLIPS)));
+        plan.with_episodes(rng, unit, &kinds)
     }
 
-    pub(super) const fn twin(&self) -> usize {
-        self.founders + SPARES
+    /// Adds slips to some plans that have other faults. The manual's procedure for an incident needs a set with one history.
+    pub(super) fn with_slips(mut self) -> Plan {
+        let mut rng = Rng::new(self.seed, 40);
+        if self.service.incident.is_some() || !rng.chance(200) {
+            return self;
+        }
+        if rng.chance(600) {
+            // The rules demand more of members that are sure to hear each other.
+            self.weather = Weather { lost: 0, damaged: 0, late: 0, ..self.weather };
+        }
+        // With a wrong list a member may be a set of its own, in which its clock is a majority.
+        self.service.bad_clock = None;
+        let unit =
+            (self.settings.election_delay / 2).clamp(Duration::from_millis(500), Duration::from_secs(4));
+        let kinds: Vec<Kind> = (0..rng.pick(&[1, 1, 2])).map(|_| rng.pick(&SLIPS)).collect();
+        self.with_episodes(rng, unit, &kinds)
     }
 
-    pub(super) fn engine(&self) -> Parameters {
-        let (mut engine, is_new) =
-            (Parameters::from(self.plan.settings.clone()), self.defaults == Defaults::New);
-        (engine.fast_failover, engine.watches_execution, engine.saves_in_turn) = (is_new, is_new, is_new);
-        engine.waits_for_all_founders = self.plan.node.waits_for_all_founders;
-        engine
-    }
-
-    pub(super) fn describe(&self) -> String {
-        let kinds = self.incidents.iter().map(|incident| incident.kind);
-        let slips: Vec<Kind> = kinds.filter(|kind| *kind != Kind::Ordinary).collect();
-        let application = if self.plan.service.is_replicated { "Replicated" } else { "callbacks" };
-        let founding = if self.plan.node.waits_for_all_founders { "all" } else { "a majority" };
-        format!(
-            "{} founders, {application}, {:?} defaults, founded by {founding}, slips {slips:?}",
-            self.founders, self.defaults
-        )
+    /// Adds the spares, and an episode of each of these kinds. The faults go on until the last episode is over.
+    fn with_episodes(mut self, mut rng: Rng, unit: Duration, kinds: &[Kind]) -> Plan {
+        let first_spare = self.size();
+        self.slips = Some(Slips { first_spare, reports_refusals: rng.chance(700) });
+        self.models = vec![false; first_spare + SPARES];
+        // The account knows sets that are founded by lists, and whose members can tell each other what they know.
+        (self.bootstrap, self.upgrades, self.lowest) = (false, false, ProtocolVersion::V6);
+        self.versions = vec![ProtocolVersion::V6; self.size()];
+        let (founders, victim) = (self.initial, rng.index(self.initial));
+        let mut author = Author {
+            rng,
+            unit,
+            founders,
+            first_spare,
+            victim,
+            snapshots: 0,
+            at: Duration::ZERO,
+            faults: Vec::new(),
+        };
+        kinds.iter().for_each(|kind| author.episode(*kind));
+        let last = author.faults.iter().map(|(at, _)| *at).max().unwrap_or(unit * 8);
+        self.safety = self.safety.max(last + author.units(1, 12));
+        self.faults.append(&mut author.faults);
+        self.faults.sort_by_key(|(at, _)| *at);
+        self
     }
 }
 
-/// Draws the steps of incidents before the run, so without knowing what the members will have done by then.
+/// Draws the steps of episodes before the run, so without knowing what the members will have done by then.
 struct Author {
     rng: Rng,
     unit: Duration,
     founders: usize,
+    first_spare: usize,
     victim: usize,
     snapshots: usize,
     at: Duration,
-    steps: Vec<(Duration, Step)>,
+    faults: Vec<(Duration, Fault)>,
 }
 
 impl Author {
@@ -193,9 +220,36 @@ impl Author {
 
     /// Adds a step between `least` and `most` time units after the previous one.
     fn then(&mut self, least: u32, most: u32, step: Step) {
+        self.then_fault(least, most, Fault::Step(step));
+    }
+
+    fn then_fault(&mut self, least: u32, most: u32, fault: Fault) {
         let pause = self.units(least, most);
         self.at += pause;
-        self.steps.push((self.at, step));
+        self.faults.push((self.at, fault));
+    }
+
+    fn kill_primary(&mut self, least: u32, most: u32, down: Duration) {
+        let (node, crash) = (self.founder(), self.rng.pick(&[Crash::Kill, Crash::Kill, Crash::Power]));
+        self.then_fault(
+            least,
+            most,
+            Fault::AtPrimary(Box::new(Fault::Crash { node, crash, fuse: None, down })),
+        );
+    }
+
+    /// Cuts a machine off, and mostly breaks its connections too.
+    fn isolate(&mut self, most: u32, node: usize, lasts: Duration) {
+        self.then_fault(
+            0,
+            most,
+            Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts },
+        );
+        if self.rng.chance(700) {
+            for other in (0..self.founders).filter(|other| *other != node) {
+                self.then_fault(0, 0, Fault::Reset { a: other, b: node, late: false });
+            }
+        }
     }
 
     fn founder(&mut self) -> usize {
@@ -206,7 +260,7 @@ impl Author {
         self.then(1, 4, Step::Change { add, remove, attempts: 5 });
     }
 
-    fn incident(&mut self, kind: Kind) -> Incident {
+    fn episode(&mut self, kind: Kind) {
         self.at = self.units(4, 20);
         match kind {
             Kind::Ordinary => self.ordinary(),
@@ -220,7 +274,7 @@ impl Author {
             Kind::OtherList => {
                 let (host, share) = (self.founder(), self.rng.pick(&[0, 300, 700]));
                 let list =
-                    (0..self.founders + SPARES).filter(|other| *other == host || self.rng.chance(share));
+                    (0..self.first_spare + SPARES).filter(|other| *other == host || self.rng.chance(share));
                 let list = list.collect();
                 self.then(0, 0, Step::Relist { host, list });
                 self.then(2, 15, Step::CorrectList(host));
@@ -234,6 +288,9 @@ impl Author {
                 self.then(0, 3, Step::Start(host));
             }
             Kind::SecondSet => {
+                let (size, has_same_ids) = (1 + self.rng.index(3), self.rng.chance(600));
+                let begins = Step::SecondSet { size, has_same_ids, victim: self.victim };
+                self.faults.push((self.rng.any_scale(self.at / 2), Fault::Step(begins)));
                 self.then(0, 0, Step::TakeOver);
                 if self.rng.chance(700) {
                     let host = if self.rng.chance(300) { self.victim } else { self.founder() };
@@ -243,19 +300,19 @@ impl Author {
                 self.then(2, 12, Step::GiveBack);
             }
         }
-        Incident { kind, steps: std::mem::take(&mut self.steps) }
     }
 
     fn ordinary(&mut self) {
-        let (host, spare, lasts) = (self.founder(), self.founders + self.rng.index(SPARES), self.units(0, 5));
+        let (host, spare, lasts) =
+            (self.founder(), self.first_spare + self.rng.index(SPARES), self.units(0, 5));
         match self.rng.below(7) {
             0 | 1 => {
-                self.then(0, 10, Step::Kill(host));
+                self.then(0, 10, Step::Stop(host));
                 self.then(0, 6, Step::Start(host));
             }
-            2 => self.then(0, 10, Step::KillPrimary { down: lasts }),
-            3 => self.then(0, 10, Step::Isolate { host, lasts }),
-            4 => self.then(0, 10, Step::Checkpoint),
+            2 => self.kill_primary(0, 10, lasts),
+            3 => self.isolate(10, host, lasts),
+            4 => self.then_fault(0, 10, Fault::SaveState),
             _ => {
                 let (add, remove) =
                     (self.rng.chance(600).then_some(spare), self.rng.chance(400).then_some(host));
@@ -265,7 +322,8 @@ impl Author {
     }
 
     fn newcomers(&mut self) {
-        let new: Vec<usize> = (self.founders..=self.founders + self.rng.pick(&[0, 1, 1, 1, 2])).collect();
+        let new: Vec<usize> =
+            (self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1, 1, 2])).collect();
         let certain = self.founder();
         let old: Vec<usize> =
             (0..self.founders).filter(|host| *host == certain || self.rng.chance(300)).collect();
@@ -273,9 +331,9 @@ impl Author {
             self.then(0, 1, Step::Newcomer { host, list: [&old[..], &new].concat() });
         }
         if self.rng.chance(500) {
-            old.iter().for_each(|host| self.then(0, 5, Step::Kill(*host)));
+            old.iter().for_each(|host| self.then(0, 5, Step::Stop(*host)));
             for &host in if self.rng.chance(500) { &new[..] } else { &[] } {
-                self.then(0, 1, Step::Kill(host));
+                self.then(0, 1, Step::Stop(host));
                 self.then(0, 1, Step::Start(host));
             }
             old.iter().for_each(|host| self.then(1, 8, Step::Start(*host)));
@@ -288,7 +346,7 @@ impl Author {
     /// The clients pause and the set saves, so that the logs may end at a checkpoint.
     fn checkpoint_at_rest(&mut self) {
         self.then(0, 1, Step::Quiet(self.unit * 3));
-        self.then(0, 1, Step::Checkpoint);
+        self.then_fault(0, 1, Fault::SaveState);
         self.at += self.unit;
     }
 
@@ -305,7 +363,7 @@ impl Author {
         }
         self.snapshot(host, number);
         if self.rng.chance(500) {
-            for spare in self.founders..=self.founders + self.rng.pick(&[0, 1, 1]) {
+            for spare in self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1]) {
                 self.change(Some(spare), None);
             }
             for other in
@@ -320,17 +378,17 @@ impl Author {
         if self.rng.chance(500) {
             // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
             let (host, lasts) = (self.founder(), self.units(1, 4));
-            self.then(0, 0, Step::Isolate { host, lasts });
+            self.isolate(0, host, lasts);
             self.at += lasts;
             let down = self.units(2, 10);
-            self.then(0, 0, Step::KillPrimary { down });
+            self.kill_primary(0, 0, down);
         }
         self.then(0, 0, Step::PutBack { number });
         self.then(0, 2, Step::Start(host));
     }
 
     fn restore(&mut self) {
-        let (first, hosts, apart) = (self.snapshots, self.founders + SPARES, self.rng.pick(&[0, 2, 6, 6]));
+        let (first, hosts, apart) = (self.snapshots, self.first_spare + SPARES, self.rng.pick(&[0, 2, 6, 6]));
         self.snapshots += hosts;
         for host in 0..hosts {
             if host < self.founders {
@@ -348,12 +406,12 @@ impl Author {
             // The machine with the newest snapshot often starts late, because the others can then contradict its history.
             let is_late = self.rng.chance(if host + 1 == self.founders { 700 } else { 150 });
             let boots = restored + self.units(0, if is_late { 25 } else { 1 });
-            self.steps.push((boots, Step::Start(host)));
+            self.faults.push((boots, Fault::Step(Step::Start(host))));
             self.at = self.at.max(boots);
         }
         if self.rng.chance(500) {
             let down = self.units(2, 10);
-            self.then(1, 10, Step::KillPrimary { down });
+            self.kill_primary(1, 10, down);
         }
     }
 
@@ -377,7 +435,7 @@ impl Author {
         if self.rng.chance(700) {
             self.checkpoint_at_rest();
         }
-        self.then(0, 1, Step::Kill(stale));
+        self.then(0, 1, Step::Stop(stale));
         let pause = self.units(1, 6);
         self.at += pause;
         for host in (0..self.founders).filter(|host| *host != stale) {

@@ -1,0 +1,297 @@
+//! Performs the operator's steps. A step that cannot apply, such as a change without a primary, is skipped and counted.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::account::Loss;
+use crate::app::SAVE;
+use crate::checker::Violation;
+use crate::disk::Crash;
+use crate::plan::{Step, member, member_set, node};
+use crate::soundness::{Standing, nodes_of};
+use crate::world::{Check, Event, World};
+use crate::written::Written;
+use rsl_core_protocol::format::IDENTITY_FILE;
+use rsl_core_protocol::types::{Decree, MemberSet, Node};
+
+impl World<'_> {
+    pub(crate) fn take_step(&mut self, step: &Step) -> Check {
+        if self.is_healed() || !self.inject(step)? {
+            self.trace.note(self.now, &[48], || format!("{step:?} is left out"));
+            self.skip();
+        }
+        Ok(())
+    }
+
+    /// Ends the rules about the one history, and the faults that only those rules can judge.
+    pub(super) fn mix_up(&mut self) {
+        if self.is_mixed_up() {
+            return;
+        }
+        self.trace.note(self.now, &[49], || "the run is mixed up".to_owned());
+        for node in 0..self.nodes.len() {
+            self.undo_restore(node);
+            if !self.gets_founding_list(node) {
+                self.nodes[node].list = None;
+            }
+        }
+        self.other_set = None;
+        self.checker.mix_up();
+    }
+
+    fn inject(&mut self, step: &Step) -> Result<bool, Violation> {
+        if !step.is_ordinary() {
+            self.mix_up();
+        }
+        match *step {
+            Step::Start(host) => self.start_machine(host)?,
+            Step::Stop(host) => return Ok(self.stop_machine(host)),
+            Step::Quiet(lasts) => self.quiet_until = self.now + lasts,
+            Step::Change { add, remove, attempts } => {
+                if !self.change_members(add, remove) {
+                    let Some(attempts) = attempts.checked_sub(1) else { return Ok(false) };
+                    let again = Step::Change { add, remove, attempts };
+                    self.after(self.plan.settings.election_delay / 2, Event::Step(again));
+                }
+            }
+            Step::Twin { of, has_same_ip, has_copy } => return self.start_twin(of, has_same_ip, has_copy),
+            Step::EndTwin => return Ok(self.retire_twin()),
+            Step::Newcomer { host, .. } if self.nodes[host].is_used => return Ok(false),
+            Step::Newcomer { host, ref list } => {
+                self.nodes[host].is_used = true;
+                self.restart_with(host, member_set(list.iter().copied()))?;
+            }
+            Step::Relist { host, .. } if !self.nodes[host].is_used => return Ok(false),
+            Step::Relist { host, ref list } => self.restart_with(host, member_set(list.iter().copied()))?,
+            Step::CorrectList(host) => return self.correct_list(host),
+            Step::Snapshot { host, number, pause } => self.take_snapshot(host, number, pause),
+            Step::PutBack { number } => {
+                let snapshot = self.account.snapshots.get(&number);
+                let is_usable = snapshot.is_some_and(|snapshot| self.nodes[snapshot.host].is_used);
+                return Ok(is_usable && self.put_snapshot_back(number));
+            }
+            Step::RestoreAll { first } => return Ok(self.restore_all(first)),
+            Step::Wipe { host, .. } | Step::DamageIdentity { host, .. } if !self.nodes[host].is_used => {
+                return Ok(false);
+            }
+            Step::Wipe { host, is_listed } => self.wipe_machine(host, is_listed),
+            Step::DamageIdentity { host, is_listed } => return Ok(self.damage_identity(host, is_listed)),
+            Step::SecondSet { size, has_same_ids, victim } => {
+                return Ok(self.found_second_set(size, has_same_ids, victim));
+            }
+            Step::TakeOver => {
+                // Sets without an identity cannot be told apart, so both must have served, which gives each an identity.
+                let have_served = self.account.identities.iter().all(|known| !known.is_empty());
+                let can_happen = have_served && !self.network.addresses.is_joined;
+                let Some(second) = self.account.second_set.filter(|_| can_happen) else { return Ok(false) };
+                self.stop_machine(second.victim);
+                self.network.addresses.is_joined = true;
+                self.announce_start(second.first);
+            }
+            Step::GiveBack => {
+                let Some(second) = self.account.second_set.filter(|_| self.network.addresses.is_joined)
+                else {
+                    return Ok(false);
+                };
+                self.retire(second.first);
+                self.start_machine(second.victim)?;
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn start_machine(&mut self, host: usize) -> Check {
+        self.nodes[host].is_stopped = false;
+        self.start(host)
+    }
+
+    /// Stops a machine until the operator starts it. Returns whether it had a process.
+    pub(super) fn stop_machine(&mut self, host: usize) -> bool {
+        let (was_running, is_unplugged) = (self.end(host).is_some(), self.rng.chance(300));
+        self.nodes[host].is_stopped = true;
+        self.crash(host, if is_unplugged { Crash::Power } else { Crash::Kill }, Duration::ZERO);
+        was_running
+    }
+
+    /// Stops a machine for good. Returns whether it had a process.
+    pub(crate) fn retire(&mut self, host: usize) -> bool {
+        self.nodes[host].is_used = false;
+        self.stop_machine(host)
+    }
+
+    fn retire_twin(&mut self) -> bool {
+        self.account.twin.is_some_and(|twin| self.retire(twin))
+    }
+
+    /// Asks the primary to add and remove a member. Returns false if the operator has to try again.
+    fn change_members(&mut self, add: Option<usize>, remove: Option<usize>) -> bool {
+        self.put_to_use(add.as_slice());
+        let Some(process) = self.primary().and_then(|host| self.nodes[host].process.as_ref()) else {
+            return false;
+        };
+        let status = process.core().status();
+        if add.is_some() && status.log_range.checkpointed_decree == Decree::ZERO {
+            // The manual asks for a checkpoint first.
+            self.submit_special(SAVE, &[]);
+            return false;
+        }
+        let mut members = nodes_of(&status.state_members);
+        members.retain(|host| Some(*host) != remove);
+        members.extend(add.filter(|host| !members.contains(host)));
+        if !members.is_empty() {
+            self.reconfigure(Some(members));
+        }
+        true
+    }
+
+    /// Starts those of these machines that are spares, or were retired.
+    pub(crate) fn put_to_use(&mut self, hosts: &[usize]) {
+        for &host in hosts {
+            if !self.nodes[host].is_used {
+                (self.nodes[host].is_used, self.nodes[host].is_stopped) = (true, false);
+                self.after(Duration::ZERO, Event::Start(host));
+            }
+        }
+    }
+
+    fn start_twin(&mut self, of: usize, has_same_ip: bool, has_copy: bool) -> Result<bool, Violation> {
+        let mut list = MemberSet::clone(&self.account.members);
+        let Some(own) = list.nodes.iter_mut().find(|known| known.id == member(of)) else { return Ok(false) };
+        if self.account.twin.is_some() || !self.nodes[of].is_used {
+            return Ok(false);
+        }
+        let place = if has_same_ip {
+            Node { rsl_port: 24_100, ..node(of) }
+        } else {
+            Node { ip: Ipv4Addr::new(10, 0, 2, 1), ..node(of) }
+        };
+        (own.ip, own.rsl_port) = (place.ip, place.rsl_port);
+        let twin = self.add_machine(place, 0, Some(Arc::new(list)));
+        self.account.twin = Some(twin);
+        self.nodes[twin].build = self.nodes[of].build.clone();
+        self.nodes[twin].seen.loss = Some((if has_copy { Loss::Copy } else { Loss::EMPTY }, self.now));
+        if has_copy {
+            let [real, copy] = self.nodes.get_disjoint_mut([of, twin]).expect("the twin is a new machine");
+            (copy.disk, copy.store) = (real.disk.image(), real.store.duplicate());
+            (copy.standing, copy.has_lost_store) = (real.standing, real.has_lost_store);
+            (copy.has_suffered, copy.slips) = (real.has_suffered, real.slips.of_copy());
+        }
+        self.start(twin).map(|()| true)
+    }
+
+    /// Starts a second set in a network of its own. Its first member has the address of `victim`.
+    fn found_second_set(&mut self, size: usize, has_same_ids: bool, victim: usize) -> bool {
+        if self.account.second_set.is_some() {
+            return false;
+        }
+        let stranger = |place: u8| {
+            let number = (victim + usize::from(place)) % self.plan.initial.max(size);
+            let id = member(if has_same_ids { number } else { number + 20 });
+            let ip = if place == 0 { node(victim).ip } else { Ipv4Addr::new(10, 0, 1, place) };
+            Node { id, ip, ..node(0) }
+        };
+        let nodes = (0..).take(size).map(stranger).collect();
+        let list = Arc::new(MemberSet { nodes, cookie: self.plan.members().cookie.clone() });
+        self.account.second_set = Some(SecondSet { first: self.nodes.len(), has_same_ids, victim });
+        for place in &list.nodes {
+            let (host, boots) =
+                (self.add_machine(place.clone(), 1, Some(Arc::clone(&list))), self.rng.millis(0, 1_500));
+            self.after(boots, Event::Start(host));
+        }
+        true
+    }
+
+    fn restore_all(&mut self, first: usize) -> bool {
+        let hosts = 0..self.plan.size();
+        if !hosts.clone().all(|host| self.account.snapshots.contains_key(&(first + host))) {
+            return false;
+        }
+        self.retire_twin();
+        for host in hosts {
+            self.nodes[host].is_used = self.account.snapshots[&(first + host)].was_used;
+            self.put_snapshot_back(first + host);
+        }
+        self.account_for_restore();
+        true
+    }
+
+    fn restart_with(&mut self, host: usize, list: Arc<MemberSet>) -> Check {
+        self.stop_machine(host);
+        self.nodes[host].list = Some(list);
+        self.start_machine(host)
+    }
+
+    /// Whether a founder is started with another list than that of the founders.
+    pub(super) fn has_other_list(&self, host: usize) -> bool {
+        host < self.plan.initial
+            && self.nodes[host].list.as_ref().is_some_and(|list| *list != self.plan.members())
+    }
+
+    /// Restarts a founder with the list of the founders, if it has another one.
+    pub(super) fn correct_list(&mut self, host: usize) -> Result<bool, Violation> {
+        if !self.has_other_list(host) {
+            return Ok(false);
+        }
+        self.restart_with(host, self.plan.members()).map(|()| true)
+    }
+
+    /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage requires, and any other refusal is
+    /// a violation.
+    pub(crate) fn explain_refusal(&mut self, host: usize, text: String) -> Check {
+        if self.account.twin == Some(host) {
+            self.retire(host);
+        } else if self.has_other_list(host) {
+            // The step that corrects the list starts the machine again.
+            self.stop_machine(host);
+        } else if self.nodes[host].has_damaged_directory() || self.account.relisted.contains(&host) {
+            // A directory that has voted with a wrong list may insist on it.
+            self.wipe_machine(host, false);
+            self.nodes[host].is_stopped = false;
+        } else {
+            return Err(Violation::new("refused start", text));
+        }
+        Ok(())
+    }
+
+    /// Stops a machine and empties its disk.
+    pub(super) fn wipe_machine(&mut self, host: usize, is_listed: bool) {
+        self.stop_machine(host);
+        self.wipe(host);
+        self.nodes[host].list = (is_listed || self.is_contested(host)).then(|| self.plan.members());
+    }
+
+    /// Whether a second set connects to this machine's address. Without a list, the member could not know which set is its own.
+    pub(crate) fn is_contested(&self, host: usize) -> bool {
+        let has_victim = |(_, fault): &(_, crate::plan::Fault)| matches!(fault, crate::plan::Fault::Step(Step::SecondSet { victim, .. }) if *victim == host);
+        !self.is_healed() && self.plan.faults.iter().any(has_victim)
+    }
+
+    fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
+        self.stop_machine(host);
+        let (is_contested, known) = (self.is_contested(host), &mut self.nodes[host]);
+        let Some(path) = known.disk.paths().into_iter().find(|path| path.ends_with(IDENTITY_FILE)) else {
+            return false;
+        };
+        let Some(mut bytes) = known.disk.get(&path).filter(|bytes| !bytes.is_empty()) else { return false };
+        bytes.iter_mut().for_each(|byte| *byte ^= 0x55);
+        known.disk.put(&path, &bytes);
+        // Before its first checkpoint a directory does not name its members.
+        let needs_list =
+            !known.disk.paths().iter().any(|path| path.extension().is_some_and(|kind| kind == "codex"));
+        known.list = known.list.take().filter(|_| is_listed || needs_list || is_contested);
+        (known.standing, known.has_suffered, known.written) = (Standing::Lost, true, Written::default());
+        self.counts.harmed += 1;
+        self.account_for_loss(host, Loss::Identity);
+        true
+    }
+}
+
+/// A second set that runs beside the first.
+#[derive(Clone, Copy)]
+pub(super) struct SecondSet {
+    /// The machine of its first member, and the founder of the first set that has the same address.
+    first: usize,
+    victim: usize,
+    pub(super) has_same_ids: bool,
+}
