@@ -352,7 +352,7 @@ impl World<'_> {
     }
 
     pub(super) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
-        let node = end.node;
+        let (node, is_mixed_up) = (end.node, self.is_mixed_up());
         let Some(process) = self.process(end) else { return Ok(()) };
         let mut reader = CheckpointReader::open(
             &**process.files.directory().disk(),
@@ -360,6 +360,7 @@ impl World<'_> {
         )
         .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
         let digest = match StoredPosition::pointer_in(&mut reader) {
+            Ok(Some(_)) if is_mixed_up => return Ok(()),
             // This checkpoint only points to a state on disk, so the history supplies the digest.
             Ok(Some(pointer)) => self.checker.history.state_after(pointer.decree),
             _ if reader.header().state_saved => process.machine.digest_of(&mut reader),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::belonging::Histories;
 use super::history::{History, Key, value_of};
 use super::machine::Call;
+use super::new_set::Inheritance;
 use super::plan::member;
 use super::rng::Rng;
 use super::service::{Population, payload_of};
@@ -107,6 +108,8 @@ pub(super) struct Checker {
     /// The tree of all states, which is kept only in a run with slips.
     pub(super) histories: Histories,
     has_slips: bool,
+    /// `Some` in the world of a new set.
+    pub(super) inheritance: Option<Inheritance>,
     /// A slip has happened, so `history` stands still, and the rules that need it have ended.
     is_mixed_up: bool,
     /// The clients of a service on the core of `Replicated`.
@@ -146,6 +149,12 @@ impl Checker {
         (self.is_mixed_up, self.population.is_audited) = (true, false);
     }
 
+    /// A new set begins in the middle of a history, so it is checked against the states of the old set instead.
+    pub(super) fn inherit(&mut self, inheritance: Inheritance) {
+        self.inheritance = Some(inheritance);
+        self.mix_up();
+    }
+
     pub(super) fn add_machine(&mut self, is_legacy: bool) {
         self.facts.push(Facts::default());
         self.models.push(is_legacy);
@@ -158,6 +167,7 @@ impl Checker {
             history,
             histories: Histories::new(),
             has_slips,
+            inheritance: None,
             is_mixed_up: false,
             population: Population::new(Rng::new(seed, 16)),
             facts: Vec::new(),
@@ -417,6 +427,8 @@ impl Checker {
     pub(super) fn called(&mut self, node: usize, call: &Call) -> Check {
         if self.has_slips {
             self.histories.called(node, call)?;
+        } else if let Some(inheritance) = &mut self.inheritance {
+            inheritance.called(node, call)?;
         }
         if self.is_mixed_up {
             return Ok(());

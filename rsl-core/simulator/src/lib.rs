@@ -17,7 +17,6 @@
 //! | `witnesses.rs` | who could know of a loss, and so whether anybody can detect it |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `slips.rs`, `belonging.rs` | an operator's mistakes: with one directory; with twins, lists, second sets and forks, which have rules of their own |
-//! | `member.rs` | the light replica that runs in a new set |
 //! | `wishes.rs`, `operator.rs` | changes of the members, by a list of wanted members or directly; `rsl vouch` |
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `quiet.rs` | the end of a run: the library's own work under a light load, and in an idle set |
@@ -95,7 +94,6 @@ mod liveness;
 mod log;
 mod loss;
 mod machine;
-mod member;
 mod messages;
 mod misreport;
 mod network;

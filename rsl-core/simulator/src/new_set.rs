@@ -1,19 +1,20 @@
 //! An operator makes a new set from copies of some directories, or from a backup.
 //!
-//! The old set continues to run. The new set runs on a perfect network until it serves, and must then have every decree
+//! The old set continues to run. The new set runs in a world without faults until it serves, and must then have every decree
 //! that any of the directories had executed.
 
 mod restore_point;
 mod running;
 
+pub(super) use running::Inheritance;
+
 use super::checker::Violation;
-use super::member::Member;
 use super::plan::member_set;
+use super::process::Process;
 use super::service::Store;
 use super::state_copy::split_answer;
 use super::tools::{NoSet, Tool, Workstation, refused};
 use super::world::{Check, World};
-use rsl_core_node::start::StartError;
 use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
 use rsl_core_protocol::wire::admin::Answer;
 use rsl_core_storage::tools::choose_survivor;
@@ -59,7 +60,7 @@ impl World<'_> {
             }
             Tool::Recover | Tool::Convert => self.make_from_directories(&mut station, left, &members, tool),
         };
-        let Source { proved, node: source, digest } = match made {
+        let source = match made {
             Ok(Some(source)) => source,
             Ok(None) => return Ok(()),
             Err(NoSet::Refused(_)) if left.iter().any(|node| self.may_be_refused(*node)) => return Ok(()),
@@ -70,31 +71,45 @@ impl World<'_> {
             }
             Err(NoSet::Violation(violation)) => return Err(violation),
         };
+        let proved = source.proved;
         self.trace.note(self.now, &[25, proved.0], || {
             format!("{tool:?} makes a new set, which must have {proved}")
         });
-        let mut set = Vec::new();
-        for node in FIRST_NEW_NODE..FIRST_NEW_NODE + size {
-            let Some(member) = self.start_new_member(&mut station, node, &members, source)? else {
-                return Ok(());
-            };
-            set.push(member);
+        let stores = (0..size).map(|_| self.store_of_new_member(source.node)).collect();
+        let mut set = self.world_of_new_set(&station, &members, &source, stores);
+        let result = self.check_new_set(&mut set, &source);
+        self.trace = set.trace;
+        result
+    }
+
+    /// The machine of a restored member may still have an old store, which the start must refuse or replace.
+    fn store_of_new_member(&mut self, source: Option<usize>) -> Store {
+        let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
+        source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate())
+    }
+
+    fn check_new_set(&mut self, set: &mut World<'_>, source: &Source) -> Check {
+        if !set.run_until_it_serves(source)? {
+            return Ok(());
         }
-        let now = running::run(&mut set, &self.checker.history, proved, self.plan.patience())?;
-        if let Some(digest) = digest {
-            let mut states = set.iter().map(|member| member.machine.view());
+        if let Some(digest) = source.digest {
+            let mut states = set.processes().map(|process| process.machine.view());
             if let Some(other) = states.find(|state| state.is_none_or(|(_, found)| found != digest)) {
                 return Err(fails(format!("a member has the state {other:?}, and the cut gives {digest:?}")));
             }
             self.counts.cuts += 1;
         }
-        if self.set_identity.is_some() && set.iter().any(|member| member.set() == self.set_identity) {
+        let identity_of = |process: &Process| *process.state.set_identity.lock();
+        if self.set_identity.is_some()
+            && set.processes().any(|process| identity_of(process) == self.set_identity)
+        {
             return Err(fails("it has the identity of the old set"));
         }
-        if let Some(request) = self.checker.last_acknowledged().filter(|_| size > 2) {
-            running::make_differ(&mut set, now, request, self.plan.patience())?;
+        if let Some(request) = self.checker.last_acknowledged().filter(|_| set.nodes.len() > 2) {
+            set.make_differ(request)?;
         }
-        self.other_set = set.pop().filter(|member| member.set().is_some());
+        let last = set.nodes.pop().and_then(|node| node.process);
+        self.other_set = last.filter(|process| identity_of(process).is_some()).map(|process| process.machine);
         self.counts.new_sets += 1;
         Ok(())
     }
@@ -158,30 +173,5 @@ impl World<'_> {
         };
         let Some(proved) = left.iter().find_map(back_up).transpose()? else { return Ok(None) };
         station.restore(&members.nodes).map(|()| Some(Source { proved, node: None, digest: None }))
-    }
-
-    /// Starts a member of the new set. `None` if its store is too old or was emptied, and it has no source from which to copy a state.
-    fn start_new_member(
-        &mut self,
-        station: &mut Workstation,
-        node: usize,
-        members: &MemberSet,
-        source: Option<usize>,
-    ) -> Result<Option<Member>, Violation> {
-        // The machine of a restored member may still have an old store, which the start must refuse or replace.
-        let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
-        let store = source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate());
-        let may_be_refused = source.is_none_or(|source| self.may_be_refused(source));
-        let mut start = |store| running::start(&self.plan, station, node, members, store);
-        let started = match start(&store) {
-            // The operator follows the error message, and gives the member an empty store.
-            Err(StartError::Mismatch(_)) if may_be_refused => start(&Store::default()),
-            started => started,
-        };
-        match started {
-            Ok(member) => Ok(Some(member)),
-            Err(StartError::NoSource) if source.is_some() => Ok(None),
-            Err(error) => Err(fails(format!("a new member does not start: {error}"))),
-        }
     }
 }

@@ -315,7 +315,7 @@ impl World<'_> {
         match observation {
             Observation::Report(report) => self.report(node, report),
             Observation::Stranger(member)
-                if self.is_mixed_up()
+                if (self.is_mixed_up() && self.plan.slips.is_some())
                     || self.is_restored(node)
                     || node_of(*member).is_some_and(|other| self.was_restored(other)) =>
             {

@@ -183,7 +183,7 @@ impl World<'_> {
         let mut bytes = Vec::new();
         let server = match source {
             Some(source) => self.nodes[source].process.as_ref()?.machine.executor(),
-            None => self.other_set.as_ref()?.machine.executor(),
+            None => self.other_set.as_ref()?.executor(),
         };
         if let Some(refusal) = server.refuse_member(&request) {
             return refusal.encode().ok().map(Vec::from);

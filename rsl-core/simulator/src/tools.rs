@@ -57,7 +57,7 @@ fn is_usable(state: &mut CheckpointReader) -> bool {
     state.verify_rest().is_ok()
 }
 
-fn directory_of(node: &Node) -> PathBuf {
+pub(super) fn directory_of(node: &Node) -> PathBuf {
     Path::new(NEW_SET_DIRECTORY).join(node.id.to_string())
 }
 

@@ -261,7 +261,7 @@ impl World<'_> {
             return Ok(());
         }
         let Some(server) = self.end(source) else {
-            if self.other_set.as_ref().is_some_and(|other| other.machine.state.serves(request.header()))
+            if self.other_set.as_ref().is_some_and(|other| other.state.serves(request.header()))
                 && had_identity
             {
                 return Err(Violation::new("V7-45", format!("node {} fetches from another set", end.node)));

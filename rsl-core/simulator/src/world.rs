@@ -220,7 +220,7 @@ pub(super) struct World<'a> {
     /// A majority has lost that identity, or had not stored it yet when a member lost its identity file.
     pub(super) identity_is_lost: bool,
     /// A member of another set. It answers transfers at the address of a node that is down.
-    pub(super) other_set: Option<super::member::Member>,
+    pub(super) other_set: Option<super::machine::Machine>,
     pub(super) changes: Vec<Change>,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
@@ -237,11 +237,12 @@ pub(super) struct World<'a> {
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(plan: &Plan, trace: Trace<'a>) -> World<'a> {
+    /// A world without machines and events.
+    pub(super) fn empty(plan: &Plan, trace: Trace<'a>) -> World<'a> {
         let configuration =
             Configuration { number: 1, initial_decree: Decree::ZERO, members: plan.members() };
         let course = Course::default();
-        let mut world = World {
+        World {
             plan: plan.clone(),
             rng: Rng::new(plan.seed, 2),
             now: Instant(0),
@@ -268,7 +269,12 @@ impl<'a> World<'a> {
             course,
             account: Account::new(plan),
             quiet_until: Instant(0),
-        };
+        }
+    }
+
+    /// The world of a plan, with its machines, its clients and its faults.
+    pub(super) fn new(plan: &Plan, trace: Trace<'a>) -> World<'a> {
+        let mut world = World::empty(plan, trace);
         for node in 0..plan.size() {
             world.add_machine(
                 plan::node(node),
@@ -366,11 +372,7 @@ impl<'a> World<'a> {
     /// Runs to the end, or to the first violation.
     pub(super) fn run(&mut self) -> Check {
         while self.phase != Phase::Done {
-            let Some(((at, _), event)) = self.events.pop_first() else {
-                return Err(Violation::new("progress", "nothing is left to happen"));
-            };
-            self.now = at;
-            match self.happen(*event) {
+            match self.step() {
                 Err(violation) if self.has_undetectable_fault() || self.course.is_unwitnessed => {
                     self.trace.note(self.now, &[45], || {
                         format!("nobody could detect the cause: {}", violation.text)
@@ -384,18 +386,28 @@ impl<'a> World<'a> {
                 }
                 result => result?,
             }
-            while let Some((at, end, connection)) = self.network.take_closed() {
-                self.at(at, Event::ConnectionEnded(end, connection));
-            }
-            while let Some((end, node)) = self.network.take_broken() {
-                let Some(peer) = self.peer_at(end, node) else { continue };
-                self.arrive(end, NodeEvent::Reset(peer));
-                if self.process(end).is_some_and(|process| process.announced.contains(&peer)) {
-                    self.after(REDIAL_INTERVAL, Event::Greet(end, node));
-                }
-            }
         }
         self.checker.finish()
+    }
+
+    /// Runs the next event.
+    pub(super) fn step(&mut self) -> Check {
+        let Some(((at, _), event)) = self.events.pop_first() else {
+            return Err(Violation::new("progress", "nothing is left to happen"));
+        };
+        self.now = at;
+        self.happen(*event)?;
+        while let Some((at, end, connection)) = self.network.take_closed() {
+            self.at(at, Event::ConnectionEnded(end, connection));
+        }
+        while let Some((end, node)) = self.network.take_broken() {
+            let Some(peer) = self.peer_at(end, node) else { continue };
+            self.arrive(end, NodeEvent::Reset(peer));
+            if self.process(end).is_some_and(|process| process.announced.contains(&peer)) {
+                self.after(REDIAL_INTERVAL, Event::Greet(end, node));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn at(&mut self, at: Instant, event: Event) {

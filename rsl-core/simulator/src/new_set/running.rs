@@ -1,133 +1,179 @@
-//! The run of a new set, on a network that neither fails nor takes time.
+//! The run of a new set, in a world of its own that has no faults and no clients.
 
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{FIRST_NEW_NODE, fails};
+use super::{Source, fails};
 use crate::checker::Violation;
+use crate::disk::SimDisk;
 use crate::history::History;
 use crate::machine::Call;
-use crate::member::{Errand, Launch, Member};
-use crate::plan::{Plan, address, member, node_of};
-use crate::service::Store;
-use crate::tools::{NEW_SET_DIRECTORY, Workstation};
-use crate::world::Check;
-use rsl_core_node::start::StartError;
-use rsl_core_node::{Action, NodeEvent, Notification, Observation};
-use rsl_core_protocol::engine::{ConnectionId, Destination, Direction, Origin, Parameters, PeerLink};
-use rsl_core_protocol::types::{Decree, Instant, MemberSet};
-use rsl_core_protocol::wire::{Announcement, Message, Vote, VoteContent};
+use crate::plan::{Durations, Plan, Service, Weather};
+use crate::process::{DIRECTORY, Process};
+use crate::service::{Build, Store};
+use crate::soundness::Standing;
+use crate::tools::{Workstation, directory_of};
+use crate::trace::Trace;
+use crate::world::{Check, Event, Phase, World};
+use rsl_core_node::{NodeEvent, Notification};
+use rsl_core_protocol::engine::Role;
+use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
+use rsl_core_protocol::wire::{Message, Vote, VoteContent};
 
-/// The time between two turns of a member.
-const TURN_INTERVAL: Duration = Duration::from_millis(50);
+/// A member that differs has to stop within this time after all members have executed the difference.
+const DIFFERENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Starts the node `own`, connected to all other members.
-pub(super) fn start(
-    plan: &Plan,
-    Workstation { disk, rng, .. }: &mut Workstation,
-    own: usize,
-    members: &MemberSet,
-    store: &Store,
-) -> Result<Member, StartError> {
-    let mut engine = Parameters::from(plan.settings.clone());
-    // Without fast fail-over, only votes show that a primary is alive, so they must come well within the election delay.
-    engine.heartbeat_interval = engine.heartbeat_interval.min(engine.election_delay / 3);
-    let launch = Launch {
-        plan,
-        disk,
-        working_dir: Path::new(NEW_SET_DIRECTORY),
-        node: &members.nodes[own - FIRST_NEW_NODE],
-        members: Some(members),
-        store,
-        engine,
-        accept_all_messages: true,
-        now: Instant(0),
-    };
-    let mut started = Member::start(launch, rng)?;
-    let links = members.nodes.iter().filter(|peer| peer.id != member(own)).map(|peer| PeerLink {
-        ip: peer.ip,
-        learn_port: peer.effective_learn_port(),
-        member: peer.id,
-        connected: true,
-        unsent: 0,
-        last_send: None,
-    });
-    started.sockets.links = links.collect();
-    Ok(started)
+/// What a new set has to keep of the old one.
+#[derive(Debug)]
+pub(crate) struct Inheritance {
+    /// The digests of the old set's states, from decree 0 on.
+    states: Vec<Option<[u64; 4]>>,
+    /// The first member that has recovered as primary.
+    primary: Option<usize>,
 }
 
-impl Member {
-    /// Compares the member's states with those of the old set. Returns true when the member has recovered as primary.
-    fn check_calls(&mut self, history: &History, proved: Decree) -> Result<bool, Violation> {
-        let mut serves = false;
-        for call in self.machine.take_calls() {
-            match call {
-                Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest)))
-                    if decree <= proved =>
-                {
-                    history.is_state_after(decree, digest).map_err(fails)?
-                }
-                Call::Notified(Notification::PrimaryRecovered) => serves = true,
-                Call::Posted(event, _) => self.mailbox.push(NodeEvent::Engine(event)),
-                Call::Stop(reason) => return Err(fails(format!("a new member stops: {reason:?}"))),
-                _ => {}
-            }
+impl Inheritance {
+    fn new(history: &History, proved: Decree) -> Inheritance {
+        Inheritance {
+            states: (0..=proved.0).map(|decree| history.state_after(Decree(decree))).collect(),
+            primary: None,
         }
-        Ok(serves)
+    }
+
+    /// Compares the states of a new member with those of the old set.
+    pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
+        match call {
+            Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
+                let old = usize::try_from(decree.0).ok().and_then(|decree| self.states.get(decree));
+                if let Some(old) = old.filter(|old| **old != Some(*digest)) {
+                    return Err(fails(format!("the state after {decree} is {digest:?} instead of {old:?}")));
+                }
+            }
+            Call::Notified(Notification::PrimaryRecovered) => _ = self.primary.get_or_insert(node),
+            _ => {}
+        }
+        Ok(())
     }
 }
 
-/// Runs the set until it has a primary, which must have the history up to `proved`. Returns the time.
-pub(super) fn run(
-    set: &mut [Member],
-    history: &History,
-    proved: Decree,
-    patience: Duration,
-) -> Result<Instant, Violation> {
-    let mut now = Instant(0);
-    while now < Instant(0) + patience {
-        now = now + TURN_INTERVAL;
-        for own in 0..set.len() {
-            set[own].turn(now)?;
-            deliver(set, own)?;
-            if set[own].check_calls(history, proved)? {
-                let executed = set[own].machine.state.progress.executed();
-                let text = || format!("it serves with {executed}, and its source had executed {proved}");
-                if let Some((stored, _)) = set
-                    .iter()
-                    .filter_map(|member| member.machine.view())
-                    .find(|(at, _)| *at > executed.next())
-                {
-                    return Err(fails(format!(
-                        "it serves with {executed}, and a member has a state of {stored}"
-                    )));
-                }
-                return if executed < proved { Err(fails(text())) } else { Ok(now) };
-            }
-        }
+impl Plan {
+    /// The same service on `size` machines, with no faults.
+    fn for_new_set(&self, size: usize, seed: u64) -> Plan {
+        let mut plan = Plan {
+            seed,
+            versions: vec![ProtocolVersion::V6; size],
+            models: vec![false; size],
+            initial: 0,
+            other_defaults: None,
+            weather: Weather::FAIR,
+            journal: None,
+            journal_in_memory: false,
+            preferred: None,
+            // An idle set without fast fail-over still votes, so there is a vote to forge.
+            service: Service { fast_failover: 0, watches_execution: 0, lease: None, ..self.service },
+            durations: Durations::default(),
+            slips: None,
+            faults: Vec::new(),
+            ..self.clone()
+        };
+        plan.node.spreads_primaries = false;
+        // Only those votes show that the primary is alive, so they must come well within the election delay.
+        plan.settings.heartbeat_interval =
+            plan.settings.heartbeat_interval.min(plan.settings.election_delay / 3);
+        plan
     }
-    let reasons: Vec<_> = set.iter().map(|member| member.node.unready(now)).collect();
-    Err(fails(format!("it elects no primary: {reasons:?}")))
 }
 
-/// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that the others never see. That member
-/// must stop within seconds of executing it, and the others must stay ready [V7-47].
-pub(super) fn make_differ(set: &mut [Member], mut now: Instant, request: &[u8], patience: Duration) -> Check {
-    let Some(odd) = set.iter().position(|member| !member.node.core().is_primary()) else { return Ok(()) };
-    let (until, history) = (now + patience, &History::default());
-    let (mut forged, mut executed_at) = (None, None);
-    while now < until {
-        now = now + TURN_INTERVAL;
-        for own in 0..set.len() {
-            set[own].turn(now)?;
-            deliver(set, own)?;
-            set[own].check_calls(history, Decree::ZERO)?;
-            for event in &mut set[odd].sockets.arrived {
+impl<'a> World<'a> {
+    /// The world of a new set, whose machines have the directories that the tools have made, and these stores.
+    pub(super) fn world_of_new_set(
+        &mut self,
+        station: &Workstation,
+        members: &std::sync::Arc<MemberSet>,
+        source: &Source,
+        stores: Vec<Store>,
+    ) -> World<'a> {
+        let plan = self.plan.for_new_set(members.nodes.len(), self.rng.bits());
+        let mut world = World::empty(&plan, std::mem::replace(&mut self.trace, Trace::new(None)));
+        world.now = self.now;
+        world.phase = Phase::Beyond { until: self.now };
+        world.checker.inherit(Inheritance::new(&self.checker.history, source.proved));
+        for (member, store) in members.nodes.iter().zip(stores) {
+            let node = world.add_machine(member.clone(), 0, Some(members.clone()));
+            let known = &mut world.nodes[node];
+            known.disk = SimDisk::with_directory(Path::new(DIRECTORY));
+            known.disk.copy_from(&station.files, &directory_of(member), Path::new(DIRECTORY));
+            (known.store, known.build, known.standing) = (store, Build::newest(&plan), Standing::Sound);
+            // Only then may the start refuse the store, which the operator then empties.
+            known.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
+            // The store of the source may be too old for its directory.
+            known.has_lost_store = source.node.is_some();
+            world.after(Duration::ZERO, Event::Start(node));
+        }
+        world
+    }
+
+    pub(super) fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.nodes.iter().flat_map(|node| &node.process)
+    }
+
+    /// Runs the next event. No member of a new set has a reason to stop.
+    fn step_of_new_set(&mut self) -> Check {
+        self.step()?;
+        if self.counts.crashes > 0 { Err(fails("a new member stops")) } else { Ok(()) }
+    }
+
+    /// Runs a new set until it has a primary, which must have the history up to `source.proved`. Returns false if the members would have to
+    /// copy a state, because the store of their source is too old or was emptied.
+    pub(super) fn run_until_it_serves(&mut self, source: &Source) -> Result<bool, Violation> {
+        let (until, proved) = (self.now + self.plan.patience(), source.proved);
+        while self.now < until {
+            self.step_of_new_set()?;
+            let lacks_state = self.processes().any(|process| process.state.progress.lacks_state());
+            if lacks_state || self.nodes.iter().any(|node| node.is_stranded) {
+                return if source.node.is_some() {
+                    Ok(false)
+                } else {
+                    Err(fails("a new member has no state"))
+                };
+            }
+            let primary = self.checker.inheritance.as_ref().and_then(|inheritance| inheritance.primary);
+            let Some(primary) = primary.and_then(|node| self.nodes[node].process.as_ref()) else { continue };
+            if self.processes().count() < self.nodes.len() {
+                continue;
+            }
+            let executed = primary.state.progress.executed();
+            let mut states = self.processes().filter_map(|process| process.machine.view());
+            if let Some((stored, _)) = states.find(|(at, _)| *at > executed.next()) {
+                return Err(fails(format!(
+                    "it serves with {executed}, and a member has a state of {stored}"
+                )));
+            } else if executed < proved {
+                return Err(fails(format!(
+                    "it serves with {executed}, and its source had executed {proved}"
+                )));
+            }
+            return Ok(true);
+        }
+        Err(fails(format!("it elects no primary: {}", self.describe_nodes())))
+    }
+
+    /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that the others never see. That
+    /// member must stop within seconds of executing it, and the others must stay ready [V7-47].
+    pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
+        let Some(odd) = self.processes().position(|process| process.core().role() != Role::Primary) else {
+            return Ok(());
+        };
+        let until = self.now + self.plan.patience();
+        let (mut forged, mut executed_at) = (None, None);
+        while self.now < until {
+            self.step_of_new_set()?;
+            for event in self.nodes[odd].process.iter_mut().flat_map(|process| &mut process.sockets) {
                 let NodeEvent::Packet(_, Message::Vote(vote), _) = event else { continue };
                 if vote.link().is_some() && forged.is_none() {
-                    // With linked votes, the next vote would not fit the forged one, and this driver has no transfers to repair that.
+                    // With linked votes, the next vote would not fit the forged one, so the member would never execute it.
                     return Ok(());
                 } else if vote.decree() == *forged.get_or_insert(vote.decree().next()) {
                     let content = VoteContent {
@@ -137,61 +183,31 @@ pub(super) fn make_differ(set: &mut [Member], mut now: Instant, request: &[u8], 
                     *vote = Vote::new(*vote.header(), &content).map_err(fails)?;
                 }
             }
-        }
-        let has_executed =
-            |member: &Member| forged.is_some_and(|decree| member.machine.state.progress.finished() >= decree);
-        executed_at = executed_at.or(set.iter().all(has_executed).then_some(now));
-        if executed_at.is_some_and(|at| now.since(at) > Duration::from_secs(6)) {
-            let stopped: Vec<usize> =
-                (0..set.len()).filter(|own| set[*own].machine.state.differs()).collect();
-            let unready: Vec<usize> =
-                (0..set.len()).filter(|own| set[*own].node.unready(now).is_some()).collect();
-            let text = || {
-                format!(
-                    "member {odd} of a new set differs; {stopped:?} have stopped, {unready:?} are not ready"
-                )
-            };
-            return if stopped == [odd] && unready == [odd] {
-                Ok(())
-            } else {
-                Err(Violation::new("V7-47", text()))
-            };
-        }
-    }
-    Err(fails("its members execute nothing"))
-}
-
-/// Carries the messages of one member to the others.
-fn deliver(set: &mut [Member], own: usize) -> Check {
-    for errand in std::mem::take(&mut set[own].errands) {
-        let (to, bytes) = match errand {
-            Errand::Send(to, bytes) => (to, bytes),
-            Errand::Other(action)
-                if matches!(*action, Action::Stop(_) | Action::Observe(Observation::Stranger(_))) =>
-            {
-                return Err(fails(format!("a new member comes to {action:?}")));
+            let has_executed =
+                |process: &Process| forged.is_some_and(|decree| process.state.progress.finished() >= decree);
+            executed_at = executed_at.or(self.processes().all(has_executed).then_some(self.now));
+            if executed_at.is_some_and(|at| self.now.since(at) > DIFFERENCE_TIMEOUT) {
+                return self.check_only_one_differs(odd);
             }
-            // The members have the same files and a perfect network, so nothing is learned or redialled.
-            Errand::Other(_) => continue,
-        };
-        // A connection has the number of the member at its other end.
-        let (only, direction) = match to {
-            Destination::AllPeers => (None, Direction::Inbound),
-            Destination::Peer(peer) => (node_of(peer), Direction::Inbound),
-            Destination::Connection(ConnectionId(id)) => (usize::try_from(id).ok(), Direction::Outbound),
-        };
-        let from = Origin {
-            connection: ConnectionId((FIRST_NEW_NODE + own) as u64),
-            direction,
-            address: address(FIRST_NEW_NODE + own),
-        };
-        let message = Message::decode_packet_payload(&bytes).map_err(fails)?;
-        for other in (0..set.len())
-            .filter(|other| *other != own && only.is_none_or(|only| only == FIRST_NEW_NODE + other))
-        {
-            let announcement = Announcement::find(&message, &bytes).map(Box::new);
-            set[other].sockets.arrived.push(NodeEvent::Packet(from, message.clone(), announcement));
         }
+        Err(fails("its members execute nothing"))
     }
-    Ok(())
+
+    fn check_only_one_differs(&self, odd: usize) -> Check {
+        let select = |is_meant: &dyn Fn(&Process) -> bool| -> Vec<usize> {
+            self.processes()
+                .enumerate()
+                .filter(|(_, process)| is_meant(process))
+                .map(|(node, _)| node)
+                .collect()
+        };
+        let stopped = select(&|process| process.state.differs());
+        let unready = select(&|process| process.node.unready(process.clock.shows(self.now)).is_some());
+        if stopped == [odd] && unready == [odd] {
+            return Ok(());
+        }
+        let text =
+            format!("member {odd} of a new set differs; {stopped:?} have stopped, {unready:?} are not ready");
+        Err(Violation::new("V7-47", text))
+    }
 }

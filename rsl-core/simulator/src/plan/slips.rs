@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Defaults, Fault, Plan, Profile, Service, Stop, Weather};
+use super::{Defaults, Durations, Fault, Plan, Profile, Service, Stop, Weather};
 use crate::disk::Crash;
 use crate::rng::Rng;
 use rsl_core_protocol::engine::Settings;
@@ -135,6 +135,7 @@ impl Plan {
             defaults: Some(defaults),
             weather: Weather { jitter: rng.millis(0, 5), ..Weather::FAIR },
             load: unit * rng.pick(&[2, 3, 6]) / 10,
+            durations: Durations::default(),
             reads: 10,
             long_requests: false,
             safety: Duration::ZERO,
