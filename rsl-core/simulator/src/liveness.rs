@@ -6,8 +6,9 @@ use super::app::SAVE;
 use super::checker::Violation;
 use super::disk::Crash;
 use super::plan::node_of;
-use super::process::Process;
+use super::process::{Process, Work};
 use super::world::{Check, Conditions, Event, Phase, World};
+use rsl_core_node::Step;
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::Decree;
 
@@ -166,7 +167,9 @@ impl World<'_> {
                 }
             }
             Phase::Convergence { until, decree } => {
-                if self.rng.chance(10) {
+                // A ported service saves for each such request, so slow saves would pile up for ever.
+                let saves = |process: &Process| matches!(process.work, Some(Work::Step(Step::Save(..))));
+                if self.rng.chance(10) && !self.processes().any(saves) {
                     self.submit_special(SAVE, &[]);
                 }
                 if self.has_converged(decree) {

@@ -429,6 +429,11 @@ impl<'a> World<'a> {
         known.process.as_ref().map(|_| End { node, incarnation: known.incarnation })
     }
 
+    /// The running replicas.
+    pub(super) fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.nodes.iter().flat_map(|node| &node.process)
+    }
+
     pub(super) fn process(&mut self, end: End) -> Option<&mut Process> {
         let node = &mut self.nodes[end.node];
         if node.incarnation == end.incarnation { node.process.as_mut() } else { None }

@@ -115,10 +115,6 @@ impl<'a> World<'a> {
         world
     }
 
-    pub(super) fn processes(&self) -> impl Iterator<Item = &Process> {
-        self.nodes.iter().flat_map(|node| &node.process)
-    }
-
     /// Runs the next event. No member of a new set has a reason to stop.
     fn step_of_new_set(&mut self) -> Check {
         self.step()?;
