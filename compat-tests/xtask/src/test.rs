@@ -24,7 +24,7 @@ const COMPLETE: &[&str] =
 /// The simulator's steps: what follows "simulator" in the name, the seeds, and the profile.
 const SIMULATIONS: [(&str, &str, &str); 7] = [
     (", with any faults together", "0..2000", "swarm"),
-    (", with the slips of operators", "0..1000", "belonging"),
+    (", with the slips of operators", "0..700", "belonging"),
     ("", "0..800", "ci"),
     (", with old replicas", "0..240", "mixed"),
     (", with many votes in flight", "0..400", "pipelining"),

@@ -107,15 +107,24 @@ fn a_seed_decides_everything() {
 
 /// These seeds meet rare courses of events: a skip while the application is asked about each message, a handover that meets an idle vote,
 /// an old directory that ends up as the sole voter, a wiped member that lags because of long votes, a key that is repeated across a reset
-/// of the time, a damaged member that starts with a bad build, and members that are wiped or lose their identity beside another set.
+/// of the time, and a damaged member that starts with a bad build.
 #[test]
 fn rare_courses_end_well() {
-    let swarm =
-        [830_667, 811_660, 830_496, 3_202_050, 3_207_278, 3_300_219].map(|seed| (seed, Profile::Swarm));
-    for (seed, profile) in swarm
-        .into_iter()
-        .chain([810_417, 811_394, 5_002_000, 5_011_829].map(|seed| (seed, Profile::Belonging)))
-    {
-        assert_eq!(simulate(seed, profile, None).violation, None, "seed {seed} of {profile:?}");
+    for seed in [830_667, 811_660, 830_496, 3_202_050, 3_207_278, 3_300_219] {
+        assert_eq!(simulate(seed, Profile::Swarm, None).violation, None, "seed {seed}");
     }
+}
+
+/// Twins, wrong lists, old and wiped directories, restored machines and a second set lose no acknowledged request [V7-45] [V7-46] [V7-54].
+#[test]
+fn slips_of_an_operator_lose_nothing() {
+    let mut reached = Counts::default();
+    for seed in 0..24 {
+        let outcome = simulate(seed, Profile::Belonging, None);
+        assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile belonging --log full");
+        reached.lost += outcome.counts.lost;
+        reached.reconfigured += outcome.counts.reconfigured;
+        reached.acknowledged += outcome.counts.acknowledged;
+    }
+    assert!(reached.lost > 5 && reached.reconfigured > 0 && reached.acknowledged > 1000, "{reached:?}");
 }

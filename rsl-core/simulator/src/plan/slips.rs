@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Defaults, Durations, Fault, Plan, Profile, Service, Stop, Weather};
 use crate::disk::Crash;
 use crate::rng::Rng;
-use rsl_core_protocol::engine::Settings;
+use rsl_core_protocol::engine::{Limits, Settings};
 use rsl_core_protocol::types::ProtocolVersion;
 
 /// The number of machines that stay switched off until the operator needs them.
@@ -149,6 +149,7 @@ impl Plan {
         }
         .with_defaults();
         plan.other_defaults = None;
+        plan.node.limits = Limits::DEFAULT;
         (plan.node.pipelining, plan.node.found_with_pipelining) = (false, is_new);
         plan.node.waits_for_all_founders = rng.chance(400);
         let mut kinds = vec![Kind::Ordinary; rng.index(4)];
