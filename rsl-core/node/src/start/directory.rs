@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{OtherMember, Start, StartError, StartJournal};
+use rsl_core_protocol::engine::Recovered;
 use rsl_core_protocol::format::{
     CheckpointHeader, DirectoryRecord, FileName, IDENTITY_FILE, Identity, JournalKey, Past, copy_mark,
 };
@@ -252,6 +253,28 @@ fn examine_history(
     ))
 }
 
+/// The given list, if the directory has known only its first members, and those are others.
+fn other_list<'a>(start: &Start<'a>, record: &DirectoryRecord) -> Option<&'a MemberSet> {
+    let Past { voted_in, list, .. } = &record.past;
+    let is_first = start.version.has_configuration() && *voted_in <= 1 && !list.is_empty();
+    start.members.filter(|given| is_first && ListHash::entries(given) != *list)
+}
+
+/// [`check_list`] lets any list pass beside a checkpoint, because the checkpoint names the members. If the restore could not use that
+/// checkpoint, it has taken the given list after all [V7-54].
+pub(super) fn check_restored_list(
+    start: &Start<'_>,
+    record: &DirectoryRecord,
+    recovered: &Recovered,
+) -> Result<(), StartError> {
+    let Configuration { number, members, .. } = &recovered.voting_configuration;
+    let is_from_caller = recovered.checkpoint.is_none() && *number <= 1 && !record.past.is_cleaned;
+    match other_list(start, record) {
+        Some(given) if is_from_caller && given.nodes == members.nodes => Err(StartError::OtherMembers),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Until the first checkpoint, the caller names the members. A list that drops a member could form a second majority, so the list may only
 /// grow, and the longer list is recorded before it is used [V7-54].
 pub(super) fn check_list(
@@ -260,12 +283,8 @@ pub(super) fn check_list(
     record: &mut DirectoryRecord,
 ) -> Result<(), StartError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
-    let given = start.members.filter(|_| start.version.has_configuration() && record.past.voted_in <= 1);
+    let Some(given) = other_list(start, record).map(ListHash::entries) else { return Ok(()) };
     let recorded = &record.past.list;
-    let Some(given) = given.map(ListHash::entries).filter(|given| !recorded.is_empty() && given != recorded)
-    else {
-        return Ok(());
-    };
     let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
     if !files.checkpoints.is_empty() {
         return Ok(());

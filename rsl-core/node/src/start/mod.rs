@@ -159,6 +159,9 @@ impl Start<'_> {
         target.opened(&directory, repairs.clone());
 
         let restored = self.restore(&directory, target)?;
+        if let Some(record) = &identity {
+            directory::check_restored_list(&self, record, &restored.recovered)?;
+        }
         let resume = target.resume();
         if let Some(resume) = &resume {
             self.check_stored_state(resume, &restored.recovered)?;
