@@ -15,6 +15,10 @@ pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 /// A right wall clock gains at most this fraction (1/n) on a monotonic clock that runs 10 % slow.
 const MAX_GAIN: u32 = 8;
 
+/// Before a majority of the clocks has agreed, a clock is believed only this far beyond a time that is known to be reached. Keys that
+/// have got the whole error of a fast clock could otherwise fill their table for years.
+const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
+
 /// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Offset(i128);
@@ -92,8 +96,14 @@ pub(crate) struct LatestClock {
 }
 
 impl LatestClock {
-    /// `clocks` has the known clocks, one for each voter.
-    pub(crate) fn among(&mut self, mut clocks: Vec<Offset>, quorum: usize, now: Instant) -> Option<Offset> {
+    /// `clocks` has the known clocks, one for each voter. The log has reached the time `of_set`.
+    pub(crate) fn among(
+        &mut self,
+        mut clocks: Vec<Offset>,
+        quorum: usize,
+        of_set: Time,
+        now: Instant,
+    ) -> Option<Offset> {
         clocks.sort_unstable();
         // Every majority has a right clock.
         let latest = *clocks.get(quorum - 1).or(clocks.last())?;
@@ -101,8 +111,11 @@ impl LatestClock {
         if earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
             self.agreed = Some((latest, now));
         }
-        let Some((agreed, at)) = self.agreed else { return Some(latest) };
-        Some(latest.min(Offset(agreed.0 + (now.since(at) / MAX_GAIN).as_micros().cast_signed())))
+        let (known, lead) = match self.agreed {
+            Some((agreed, at)) => (agreed, now.since(at) / MAX_GAIN),
+            None => (Offset::of(of_set, now).max(*earliest.unwrap_or(&clocks[0])), MAX_LEAD),
+        };
+        Some(latest.min(Offset(known.0 + lead.as_micros().cast_signed())))
     }
 }
 
@@ -137,7 +150,8 @@ mod tests {
     fn the_latest_clock_is_no_slow_one_and_after_an_agreement_no_fast_one() {
         let among = |latest: &mut LatestClock, clocks: &[i128], quorum, seconds| {
             let clocks = clocks.iter().map(|seconds| Offset(seconds * 1_000_000)).collect();
-            latest.among(clocks, quorum, Instant(0) + Duration::from_secs(seconds)).unwrap().0 / 1_000_000
+            latest.among(clocks, quorum, Time(0), Instant(0) + Duration::from_secs(seconds)).unwrap().0
+                / 1_000_000
         };
         for (clocks, quorum, latest) in [
             (&[100, 1][..], 2, 100),
@@ -146,9 +160,13 @@ mod tests {
             (&[1, 1, 100], 3, 100),
             (&[9000, 1, 100, 100], 3, 100),
             (&[1, 100], 3, 100),
+            (&[100, 9_000_000], 2, 86_500),
         ] {
             assert_eq!(among(&mut LatestClock::default(), clocks, quorum, 0), latest, "{clocks:?}");
         }
+        // The time in the log shows that the earlier clock is slow.
+        let (clocks, of_set) = (vec![Offset(0), Offset(1 << 50)], Time((1 << 50) - 9000));
+        assert_eq!(LatestClock::default().among(clocks, 2, of_set, Instant(0)), Some(Offset(1 << 50)));
         let mut latest = LatestClock::default();
         assert_eq!(among(&mut latest, &[100, 100, 9000], 2, 0), 100);
         assert_eq!(among(&mut latest, &[100, 9000], 2, 80), 110);

@@ -40,6 +40,11 @@ fn agree(voters: &[(Option<u32>, Option<u64>)]) -> Option<(u64, u32)> {
     candidates.filter_map(|(_, digest)| *digest).find(has_majority).map(|digest| (digest, lowest))
 }
 
+/// Whether this member's build has a higher version than the set.
+fn is_newer(cx: &Context<impl Consensus>, applied: &Applied) -> bool {
+    Some(applied.rules.version) < cx.state.service.traits.get().map(|traits| traits.version)
+}
+
 impl Service {
     /// The newest digest that the voters agree on, unless the log has it.
     pub(super) fn unrecorded_digest(&self, cx: &Context<impl Consensus>) -> Option<AgreedDigest> {
@@ -68,9 +73,16 @@ impl Service {
     /// digest. A member that has left a digest out needs another one to be confirmed, and asks for it once it has the time.
     pub(super) fn wanted_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Decree> {
         cx.state.service.reproduced(applied)?;
-        let left_out = applied.left_out.filter(|_| self.rest.has_lasted(MIN_DIGEST_PAUSE));
+        // An upgrade waits for this member's confirmation, and under load the digest for its start has come too early for that.
+        let unconfirmed = match self.confirmation {
+            Confirmation::Awaits(needed) if self.is_unconfirmed && is_newer(cx, applied) => {
+                Some(needed).filter(|needed| applied.checked_at < applied.changed_at.min(*needed))
+            }
+            Confirmation::Early | Confirmation::Awaits(_) | Confirmation::Given => None,
+        };
+        let missing = applied.left_out.max(unconfirmed).filter(|_| self.rest.has_lasted(MIN_DIGEST_PAUSE));
         let saved = cx.files.current_checkpoint().filter(|_| !cx.state.stored.is_on());
-        saved.max(applied.to_cover).max(left_out)
+        saved.max(applied.to_cover).max(missing)
     }
 
     /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.
@@ -117,10 +129,7 @@ impl Service {
 
     /// Why a rolling upgrade must not continue with the next member.
     pub(crate) fn awaited_confirmation(&self, cx: &Context<impl Consensus>) -> Option<String> {
-        let shared = &cx.state.service;
-        let is_newer =
-            || Some(shared.applied.lock().rules.version) < shared.traits.get().map(|traits| traits.version);
-        (self.is_unconfirmed && is_newer()).then(|| {
+        (self.is_unconfirmed && is_newer(cx, &cx.state.service.applied.lock())).then(|| {
             "its build is newer than the set, and has yet to reproduce an agreed digest of the state \
              (see docs/RECOVERY.md#a-build-reads-the-history-differently)"
                 .to_owned()

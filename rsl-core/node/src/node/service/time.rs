@@ -41,7 +41,8 @@ impl Service {
         let (as_own, quorum) =
             (voters().filter(|member| is_as_own(*member)).count(), voters().count() / 2 + 1);
         let clocks = others.iter().copied().chain(std::iter::repeat_n(self.clock, as_own)).collect();
-        let latest = self.skew.latest.among(clocks, quorum, now);
+        let of_set = cx.state.service.applied.lock().time;
+        let latest = self.skew.latest.among(clocks, quorum, of_set, now);
         let found = MajorityClock::among(others, as_own, quorum);
         // A secondary may reach only its primary, and then uses the majority's clock that the primary reports.
         let told =
