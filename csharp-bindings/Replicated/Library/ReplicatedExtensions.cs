@@ -71,12 +71,8 @@ public static class ReplicatedExtensions
     {
         Binding<TCommand, TAnswer> binding = member.Replica.Typed<TCommand, TAnswer>();
         (ArrayBufferWriter<byte> all, ArrayBufferWriter<byte> one, List<int> lengths, uint version) = (new(), new(), [], 0);
-        if (member.Replica.Starting is Task start)
-        {
-            await start.WaitAsync(cancellationToken).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
-        }
-        cancellationToken.ThrowIfCancellationRequested();
-        ulong limit = member.Replica.WriteLimit;
+        // The caller may reuse its list as soon as it has the task, so the commands are encoded even before a start has told the limit.
+        ulong limit = member.Replica.Starting is null ? member.Replica.WriteLimit : ulong.MaxValue;
         foreach (TCommand command in commands)
         {
             one.ResetWrittenCount();

@@ -37,6 +37,8 @@ pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Op
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
+        // Every call with a completion begins here. One that can be cancelled sets its own number afterwards.
+        LAST_WAIT.set(0);
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
 
@@ -142,7 +144,6 @@ impl Caller {
         call: impl FnOnce() -> F + Send + 'static,
         done: Done,
     ) -> Runnable {
-        LAST_WAIT.set(0);
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
