@@ -8,7 +8,7 @@
 //! | file | duty |
 //! |---|---|
 //! | `plan.rs` | what a seed determines: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`, `plan/slips.rs`) |
-//! | `world.rs` | the scheduler and what happens at each event |
+//! | `world.rs`, `event.rs` | the scheduler and what happens at each event |
 //! | `start.rs`, `endings.rs` | the start of a process; its stops and crashes |
 //! | `perform.rs`, `messages.rs`, `writing.rs`, `identity.rs` | the turns of a node, and their actions on network and disk |
 //! | `apply.rs`, `state_copy.rs` | the threads of a process that call the application |
@@ -85,6 +85,7 @@ mod clients;
 mod counts;
 mod disk;
 mod endings;
+mod event;
 mod examination;
 mod faults;
 mod history;

@@ -9,15 +9,15 @@ use super::belonging::{Account, REVIEW_INTERVAL, Recovery, Seen};
 use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::SimDisk;
+pub(super) use super::event::Event;
 use super::examination::Examination;
 use super::identity::REDIAL_INTERVAL;
 use super::incidents::Course;
 use super::misreport::Misreport;
-use super::network::{Delivery, End, Network};
+use super::network::{End, Network};
 use super::operator::Change;
 use super::outage::Outage;
-use super::perform::FileTask;
-use super::plan::{self, Plan, Step};
+use super::plan::{self, Plan};
 use super::process::{DIRECTORY, Process};
 use super::quiet::Quiet;
 use super::rng::Rng;
@@ -25,11 +25,10 @@ use super::service::{Build, Store};
 use super::slips::Slips;
 use super::soundness::Standing;
 use super::trace::Trace;
-use super::transfer::Piece;
 use super::witnesses::Witnesses;
 use super::written::Written;
 use rsl_core_node::NodeEvent;
-use rsl_core_protocol::engine::{Answer, Command, Event as EngineEvent, FetchId, QuestionId, StopReason};
+use rsl_core_protocol::engine::{Command, Event as EngineEvent, StopReason};
 use rsl_core_protocol::types::{
     self, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion, SetId,
 };
@@ -38,68 +37,6 @@ pub(super) type Check = Result<(), Violation>;
 
 /// A replica that runs more turns than this without any time passing is in a busy loop.
 pub(super) const MAX_SPINS: u32 = 1000;
-
-/// Something that happens at a time.
-#[derive(Debug)]
-pub(super) enum Event {
-    Start(usize),
-    Turn(End),
-    Flushed(End),
-    Deliver(Delivery),
-    /// Some bytes of a long packet have moved between a replica and this node.
-    Traffic(End, usize, Delivery),
-    /// The execution thread has finished its step.
-    Worked(End),
-    /// The callback thread has delivered the notifications up to this number.
-    Notified(End, u64),
-    /// The save from a snapshot is done.
-    SavedAside(End),
-    FileTask(End, FileTask),
-    /// The alarm thread wakes. The instant is the time for which it had planned that.
-    Alarm(End, Instant),
-    /// The write with this token is forwarded again, with this timeout.
-    Retry(End, u64, Duration),
-    /// A replica finds its connection to a node closed.
-    Closed(End, usize),
-    /// A replica has read the last bytes of this closed connection.
-    ConnectionEnded(End, u64),
-    Answer(End, QuestionId, Answer),
-    /// A learn request reaches its server.
-    Serve(End, FetchId),
-    Piece(End, FetchId, Piece),
-    TransferFails(End, FetchId),
-    /// Injects the fault of the plan with this index. A node given here replaces the fault's own target.
-    Fault(usize, Option<usize>),
-    /// One of a node's [`Conditions`] may have ended.
-    Lifted(usize),
-    Client,
-    /// The operator ends a replica that has taken its last request.
-    Drained(End),
-    /// The operator gives the first member set to a replica.
-    Bootstrap,
-    /// The change of members with this index takes its next step.
-    Change(usize),
-    InterruptWish,
-    /// The operator puts an old directory back at this node, or undoes a restore there.
-    PutBack(usize),
-    /// A replica connects to a node that has started, or whose connection has ended.
-    Greet(End, usize),
-    /// The operator takes the next step in the incident of the plan.
-    Incident,
-    /// The operator repeats a step that had no effect.
-    Step(Step),
-    /// The next file of the snapshot with this number is copied.
-    CopyFile(usize),
-    /// The operator stops a removed member for good.
-    Retire(usize),
-    /// In a run with slips, the account is brought up to date.
-    Review,
-    Heal,
-    /// The liveness phase checks whether its goal is reached.
-    Look,
-    /// The operator restarts legacy replicas that are stuck.
-    Care,
-}
 
 /// The temporary faults of a node. Each lasts until its instant.
 #[derive(Debug, Default)]
