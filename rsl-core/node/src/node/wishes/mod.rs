@@ -422,11 +422,11 @@ impl Wishes {
         if with_wish.is_some() || obstacle == Obstacle::Changing || recorded.is_some() {
             RareBranch::ChangedForWish.reached();
             // The change fails if the replica has just lost leadership. The next primary then continues.
-            let _ = cx.state.admission.change(
-                Arc::new(with_wish.unwrap_or(next)),
-                status.version,
-                Cookie::OPERATOR,
-            );
+            let members = Arc::new(with_wish.unwrap_or(next));
+            if cx.state.admission.change(members, status.version, Cookie::OPERATOR).is_ok() {
+                // The change may wait in the queue beyond the next poll. A second copy would end the wish in the next configuration.
+                self.proposed = Some((term, true));
+            }
         }
         Some(obstacle)
     }
