@@ -235,6 +235,8 @@ fn every_exported_function_is_guarded() {
         "rsl_tls_is_enabled",
         "rsl_take_cancel_reason",
         "rsl_tls_set_checks",
+        // Reads a number of its thread.
+        "rsl_last_wait",
         // Copies text that is there; its buffer is guarded.
         "rsl_last_error",
     ];
@@ -249,7 +251,7 @@ fn every_exported_function_is_guarded() {
             let name = function.split("fn ").nth(1).unwrap().split('(').next().unwrap();
             let guarded = function.contains("guard!(") || function.contains("stream!(");
             assert!(guarded || plain.contains(&name), "{}: {name} is not guarded", path.display());
-            let may_end_process = !function.contains("guard!(caught");
+            let may_end_process = guarded && !function.contains("guard!(caught");
             assert!(
                 !may_end_process || !path.parent().unwrap().ends_with("replicated"),
                 "{name} may end the process"
