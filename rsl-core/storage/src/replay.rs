@@ -103,7 +103,7 @@ pub(super) struct Replay<'a> {
     /// The unusable checkpoints, newest first, each with the promise in its header if that is plausible.
     unusable: Vec<(Decree, Ballot)>,
     /// Those of them that are intact, each with what the application has said. No file is changed for them.
-    refused: Vec<(Decree, String)>,
+    pub(super) refused: Vec<(Decree, String)>,
     /// The newest unusable checkpoint, and the reason.
     damaged: Option<(Decree, String)>,
     /// The replay begins at a decree that the caller names, and tries no checkpoint.

@@ -198,7 +198,8 @@ fn restore_with(
     if let Some(copied) = replay.last_copy() {
         log.index().serve_after(copied);
     }
-    if !replay.saved.is_empty() {
+    // A build that has refused a checkpoint may be the wrong one, so its start deletes nothing that the next build needs [HARD-374].
+    if !replay.saved.is_empty() && replay.refused.is_empty() {
         // Deleting is best effort. The next checkpoint deletes the remaining files [STOR-58].
         drop(directory.retain_from(settings.retention, log.index().oldest()));
     }
