@@ -234,7 +234,12 @@ impl World<'_> {
         process.alarm_at = now + pause;
         self.after(pause, Event::Alarm(end, now + pause));
         if let Some(request) = request {
-            let request = with_payload(&request, &self.payload());
+            let mut payload = self.payload();
+            if self.network.addresses.set_of(end.node) > 0 {
+                // The beginning of a request tells the checks which set has written it.
+                payload[..SECOND_SET_REQUEST.len()].copy_from_slice(SECOND_SET_REQUEST.as_bytes());
+            }
+            let request = with_payload(&request, &payload);
             self.submit(end, request, Grouping::Batched);
         }
     }

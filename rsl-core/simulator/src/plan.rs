@@ -296,9 +296,8 @@ impl Plan {
         }
         .with_node()
         .with_recommendation(is_recommended);
-        let plan =
-            if mixture.is_some() { plan.with_features() } else { plan }.with_defaults().with_durations();
-        if pipelines { plan.with_long_tails() } else { plan }
+        let plan = if mixture.is_some() { plan.with_features() } else { plan }.with_defaults();
+        if pipelines { plan.with_long_tails() } else { plan }.with_durations()
     }
 
     /// Cuts members off under load, while the others save checkpoints and delete their logs.

@@ -141,8 +141,10 @@ impl<'a> World<'a> {
                 continue;
             }
             let executed = primary.state.progress.executed();
+            // Another member may execute the new set's own decrees sooner than the primary does.
+            let reached = executed.next().max(primary.core().status().passed);
             let mut states = self.processes().filter_map(|process| process.machine.view());
-            if let Some((stored, _)) = states.find(|(at, _)| *at > executed.next()) {
+            if let Some((stored, _)) = states.find(|(at, _)| *at > reached) {
                 return Err(fails(format!(
                     "it serves with {executed}, and a member has a state of {stored}"
                 )));
