@@ -135,6 +135,7 @@ impl World<'_> {
             }
             Err(NoStart::Disk) => {
                 self.trace.note(self.now, &[2, node as u64], || format!("node {node} fails to start"));
+                self.note_dead_start(node);
                 let crash = if self.rng.chance(500) { Crash::Power } else { Crash::Kill };
                 self.nodes[node].disk.crash(crash, &mut self.rng);
                 self.nodes[node].store.crash(&mut self.rng);

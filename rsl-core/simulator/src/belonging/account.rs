@@ -128,6 +128,8 @@ pub(crate) struct Account {
     pub(super) identities: [Vec<SetId>; 2],
     /// The hosts that have run with a wrong list of members, once for each such run.
     pub(super) relisted: Vec<usize>,
+    /// The hosts whose start with a wrong list has died. A start records a longer list before it uses it [V7-54].
+    pub(super) died_with_list: Vec<usize>,
     pub(super) is_restored: bool,
     restored_at: Instant,
     /// The hosts that became primary with the help of an old directory, although they lacked acknowledged requests.
@@ -162,6 +164,7 @@ impl Account {
             proposed: Vec::new(),
             identities: Default::default(),
             relisted: Vec::new(),
+            died_with_list: Vec::new(),
             is_restored: false,
             restored_at: Instant(0),
             misled: BTreeSet::new(),

@@ -236,6 +236,13 @@ impl World<'_> {
         self.restart_with(host, self.plan.members()).map(|()| true)
     }
 
+    /// Records a start that a fault of the disk has ended.
+    pub(crate) fn note_dead_start(&mut self, host: usize) {
+        if self.has_other_list(host) {
+            self.account.died_with_list.push(host);
+        }
+    }
+
     /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage requires, and any other refusal is
     /// a violation.
     pub(crate) fn explain_refusal(&mut self, host: usize, text: String) -> Check {
@@ -244,7 +251,10 @@ impl World<'_> {
         } else if self.has_other_list(host) {
             // The step that corrects the list starts the machine again.
             self.stop_machine(host);
-        } else if self.nodes[host].has_damaged_directory() || self.account.relisted.contains(&host) {
+        } else if self.nodes[host].has_damaged_directory()
+            || self.account.relisted.contains(&host)
+            || self.account.died_with_list.contains(&host)
+        {
             // A directory that has voted with a wrong list may insist on it.
             self.wipe_machine(host, false);
             self.nodes[host].is_stopped = false;
