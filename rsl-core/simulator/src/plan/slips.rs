@@ -175,7 +175,7 @@ impl Plan {
         self.with_episodes(rng, unit, &kinds)
     }
 
-    /// Adds the spares, and an episode of each of these kinds. The faults go on until the last episode is over.
+    /// Adds the spares, and an episode of each of these kinds. The faults last until the last episode is over.
     fn with_episodes(mut self, mut rng: Rng, unit: Duration, kinds: &[Kind]) -> Plan {
         let first_spare = self.size();
         self.slips = Some(Slips { first_spare, reports_refusals: rng.chance(700) });
