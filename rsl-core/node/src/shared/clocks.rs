@@ -96,6 +96,13 @@ pub(crate) struct LatestClock {
 }
 
 impl LatestClock {
+    /// The clocks that count: those of other voters, and the local one for each of the `as_own` voters that have it. The few voters
+    /// that a non-voting member hears may all be slow, so its own clock then counts too.
+    pub(crate) fn clocks(others: &[Offset], (own, as_own): (Offset, usize), quorum: usize) -> Vec<Offset> {
+        let count = if others.len() < quorum { as_own.max(1) } else { as_own };
+        others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
+    }
+
     /// `clocks` has the known clocks, one for each voter. The log has reached the time `of_set`.
     pub(crate) fn among(
         &mut self,
@@ -143,6 +150,17 @@ mod tests {
         assert_eq!([time(9000, &[], 1, 2), time(9000, &[100], 0, 2)], [None; 2]);
         assert_eq!(time(9000, &[100, 90, 9000], 0, 2), Some(102));
         assert_eq!([time(7, &[], 1, 1), time(7, &[100], 2, 2)], [Some(7); 2]);
+    }
+
+    /// [V7-62]
+    #[test]
+    fn a_non_voting_member_does_not_rely_on_one_slow_voter() {
+        let latest = |others: &[Offset]| {
+            let clocks = LatestClock::clocks(others, (Offset(9_000_000), 0), 2);
+            LatestClock::default().among(clocks, 2, Time(0), Instant(0))
+        };
+        assert_eq!(latest(&[Offset(1)]), Some(Offset(9_000_000)));
+        assert_eq!(latest(&[Offset(1), Offset(2)]), Some(Offset(2)));
     }
 
     /// [V7-62]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rsl_core_node::replicated::Objects;
 
 use super::{Fault, Plan};
-use crate::disk::Loss;
+use crate::disk::{Crash, Loss};
 use crate::rng::Rng;
 use crate::service::Flaw;
 
@@ -159,6 +159,12 @@ impl Plan {
             for _ in 0..4 {
                 let (at, lasts) = (rng.between(Duration::ZERO, self.safety), rng.any_scale(self.safety));
                 self.faults.push((at, Fault::WrongClock { ahead: rng.chance(500), lasts }));
+                // While all members run, the right clocks outvote the wrong one.
+                if dice.chance(500) {
+                    let (node, down) = (dice.index(self.initial), dice.between(Duration::ZERO, lasts));
+                    let down = down.min(self.safety - at);
+                    self.faults.push((at, Fault::Crash { node, crash: Crash::Kill, fuse: None, down }));
+                }
             }
             self.faults.sort_by_key(|(at, _)| *at);
         }

@@ -46,3 +46,17 @@ fn a_refused_checkpoint_changes_no_file() {
         assert_eq!((recovered.executed, recovered.relearn), (Decree(11), None));
     }
 }
+
+/// The replay saves a later checkpoint, so the refused one is beyond the number to keep.
+#[test]
+fn a_refused_checkpoint_outlives_a_checkpoint_of_the_replay() {
+    let disk = disk();
+    put_log(&disk, 0, &votes(0..=1));
+    put_checkpoint(&disk, 1);
+    put_log(&disk, 2, &votes(2..=6));
+    let settings =
+        RestoreSettings { retention: Retention { max_checkpoints: 1, ..Retention::default() }, ..settings() };
+    let app = App { refuse_loads: 1, save_at: Some(4), ..App::default() };
+    drop(start_with(&disk, &settings, app).0.unwrap());
+    assert!(["1.codex", "4.codex"].iter().all(|name| disk.get(&path(name)).is_some()), "{:?}", names(&disk));
+}

@@ -40,9 +40,7 @@ impl Service {
         let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
         let (as_own, quorum) =
             (voters().filter(|member| is_as_own(*member)).count(), voters().count() / 2 + 1);
-        // The few voters that a non-voting member hears may all be slow, so its own clock counts beside theirs.
-        let own_clocks = if others.len() < quorum { as_own.max(1) } else { as_own };
-        let clocks = others.iter().copied().chain(std::iter::repeat_n(self.clock, own_clocks)).collect();
+        let clocks = LatestClock::clocks(&others, (self.clock, as_own), quorum);
         let of_set = cx.state.service.applied.lock().time;
         let latest = self.skew.latest.among(clocks, quorum, of_set, now);
         let found = MajorityClock::among(others, as_own, quorum);
