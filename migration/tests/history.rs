@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use migration::host::ports::lease;
 use migration::host::{Cluster, Host, HostSettings, Member};
-use rsl_core::format::{PROGRESS_FILE, Progress};
+use rsl_core::format::{IDENTITY_FILE, PROGRESS_FILE, Progress};
 use rsl_core::storage::{OsDisk, read_lineage, read_record};
 use rsl_core::types::SetId;
 use serde_json::Value;
@@ -131,7 +131,7 @@ fn a_restore_machine_by_machine_is_not_undone() {
         let (directory, _) = set.restore(&backup, place, &[]);
         set.replace(place, Some(&directory));
         if place == 0 {
-            set.until_said(0, &["this replica takes no part"]);
+            set.until_said(0, &["runs on the directory of another replica set"]);
             assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
         }
     }
@@ -309,4 +309,41 @@ fn check_upgrade_knows_who_has_had_the_directory() {
         found["ok"] == true && found["changes"].to_string().contains("a legacy program has run"),
         "{found}"
     );
+}
+
+/// The others have lost the first identity, and nothing in the files shows that a legacy program has run. A set that the legacy library
+/// has never had is not joined in this way [V7-48].
+#[test]
+fn a_provisional_identity_yields_to_that_of_the_same_history() {
+    for began_as_legacy in [true, false] {
+        let first = if began_as_legacy { legacy() } else { ours() };
+        let mut set = Plan::new(3, &[]).start(&first);
+        set.replicate_five();
+        set.until_all_have(5);
+        set.kill_all();
+        (0..3).for_each(|place| set.cluster.set_template(place, &ours()));
+        set.restart_all();
+        let identity = |set: &Set, place| Some(read_lineage(&OsDisk, &set.dir(place)).unwrap()?.set);
+        set.until("an identity", |set| (0..3).all(|place| identity(set, place).is_some()));
+        set.kill_all();
+        for place in 1..3 {
+            [IDENTITY_FILE, PROGRESS_FILE]
+                .iter()
+                .for_each(|name| fs::remove_file(set.dir(place).join(name)).unwrap());
+            set.restart(place);
+        }
+        set.replicate_with_retries("replicate-random 5 16 1 10000", 5);
+        let earlier = identity(&set, 0);
+        assert_ne!(earlier, identity(&set, 1));
+        set.restart(0);
+        if began_as_legacy {
+            set.until_said(0, &["the replica takes that identity"]);
+            set.status_when(0, is_stable);
+            set.agreed(10);
+            assert_eq!(identity(&set, 0), identity(&set, 1));
+        } else {
+            set.until_said(0, &["the set cannot count on this replica"]);
+            assert_eq!(identity(&set, 0), earlier);
+        }
+    }
 }

@@ -153,6 +153,20 @@ fn a_directory_with_a_past_opens() {
     assert!(read_record(&OsDisk, &dir).unwrap().unwrap().past.history.starts_with(&past.history[..3]));
 }
 
+/// The directory has come from the legacy library, and its hashes are bound to its checkpoint [V7-48].
+#[test]
+fn a_directory_with_a_provisional_identity_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("provisional", base.path());
+    inspected(&dir);
+    let record = read_record(&OsDisk, &dir).unwrap().unwrap();
+    assert!(record.is_provisional && record.checkpoint != 0, "{record:?}");
+    assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
+    let mut set = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "c49e12d527c44d9c");
+    assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
+}
+
 /// The directory tells the ballots of this library from those of a legacy program [V7-48].
 #[test]
 fn a_directory_with_its_highest_ballot_opens() {

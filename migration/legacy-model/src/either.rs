@@ -9,7 +9,7 @@ use rsl_core_protocol::engine::{
 };
 use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use rsl_core_protocol::wire::{Message, StatusResponse, Vote};
+use rsl_core_protocol::wire::{Message, Reach, StatusResponse, Vote};
 
 /// The engine or the model. Its methods mirror those of [`Consensus`].
 #[derive(Debug)]
@@ -162,7 +162,7 @@ impl Consensus for Core {
         role() -> Role, is_primary() -> bool, passed() -> Decree, accepted() -> Decree, is_pipelining() -> bool,
         return_mark() -> Option<Position>, must_relearn() -> bool, has_held() -> Decree,
         waits_for() -> Option<Wait>, has_founded() -> bool, is_fetching() -> bool, reached() -> (Position, u32),
-        unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
+        reach() -> Reach, unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
         concern(event: &Event) -> Concern,
         absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
     }

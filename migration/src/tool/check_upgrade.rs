@@ -6,10 +6,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rsl_core::format::{LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE};
+use rsl_core::format::{
+    DirectoryRecord, IDENTITY_FILE, LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE,
+};
 use rsl_core::storage::tools::journal_problem;
 use rsl_core::storage::{
     IdentityAtStart, LegacyBarrier, Note, OsDisk, PlannedStart, Takeover, difference, read_promise,
+    read_record,
 };
 use rsl_core::types::{Ballot, ProtocolVersion};
 use serde_json::json;
@@ -145,6 +148,7 @@ impl Args {
                 identity.member
             ));
         }
+        report.notes.extend(read_record(&OsDisk, &self.dir).ok().flatten().as_ref().and_then(kept_identity));
         report.in_use = is_in_use(&dir);
         if let Some(problem) = journal_problem(&OsDisk, &self.dir) {
             // The logs alone do not determine the state after a start.
@@ -280,6 +284,21 @@ fn is_in_use(dir: &WorkingDir) -> bool {
     };
     fs::File::open(dir.path.join(LOCK_FILE)).is_ok_and(is_locked)
         || dir.logs.last().is_some_and(|log| dir.log(*log).canonicalize().is_ok_and(is_open))
+}
+
+/// Says what becomes of the directory if its set has another identity by now. Only the other members can show that.
+fn kept_identity(record: &DirectoryRecord) -> Option<String> {
+    let set = record.identity.claim.settled?;
+    Some(if record.is_provisional {
+        format!(
+            "its identity {set} is provisional: if the set has chosen another one and has the same history, it takes that"
+        )
+    } else {
+        format!(
+            "it belongs to set {set}, and takes no part in another: if `rsl status` shows another one for this member's set, and a \
+             legacy program has run here since this library, remove {IDENTITY_FILE}"
+        )
+    })
 }
 
 /// Returns a note if no log follows the checkpoint. Either it was just copied, or its logs were

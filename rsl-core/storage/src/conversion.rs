@@ -11,12 +11,14 @@ use super::directory::{Directory, LOSS_FILES, Listing};
 use super::disk::{Disk, OpenMode};
 use super::guard::LegacyBarrier;
 use super::history::{History, open_log, owner, require_equal, wrong_result};
-use super::identity::{checksum_of_ids, difference, read_identity, read_lineage, write_lineage};
 use super::journal::{missing_from_logs, read_journal_mark, recover_from_journal};
 use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
 use super::new_set::require_members;
-use super::progress::read_progress;
 use super::rewrite::{change_checkpoint, change_set, changed_header};
+use super::right_to_vote::identity::{
+    checksum_of_ids, difference, read_identity, read_lineage, write_lineage,
+};
+use super::right_to_vote::progress::read_progress;
 use crate::format::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, Lineage, LogScanner,
     PROGRESS_FILE, Record, Step, Tail, copy_mark,

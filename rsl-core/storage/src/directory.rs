@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file};
 use super::guard;
 use super::journal::{self, EarlierRuns};
-use super::takeover::SIGN_FILE;
+use super::right_to_vote::takeover::SIGN_FILE;
 use crate::format::{
     DEFUNCT_FILE, EXECUTION_FILE, FileName, JOURNAL_FILE, JournalMark, PROGRESS_FILE, PROMISE_FILE, Promise,
     PromiseError, REPAIRS_FILE, TEMP_DIRECTORY, VOUCH_FILE, copy_mark, decode_defunct, encode_defunct,

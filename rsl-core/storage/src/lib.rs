@@ -10,8 +10,7 @@
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
 //! | `place.rs`, `held.rs` | a directory that is moved, deleted or replaced while its replica runs |
-//! | `identity.rs` | the identity file |
-//! | `progress.rs` | the progress file, and the file with which an operator vouches |
+//! | `right_to_vote/` | the identity file, the progress file, an operator's word, and what another program has outdated |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
@@ -70,7 +69,6 @@ mod header_check;
 #[cfg(all(feature = "os", target_os = "linux"))]
 mod held;
 mod history;
-mod identity;
 mod journal;
 mod log_index;
 mod log_update;
@@ -88,16 +86,15 @@ mod parts;
 mod place;
 mod plan;
 mod preallocation;
-mod progress;
 mod repairs;
 mod replay;
 mod restore;
 mod retention;
 mod rewrite;
+mod right_to_vote;
 mod stored_state;
 #[cfg(feature = "os")]
 mod sys;
-mod takeover;
 pub mod tools;
 
 use rsl_core_protocol::{engine, format, types, wire};
@@ -113,7 +110,6 @@ pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode, read_file, write_anew};
 pub use guard::LegacyBarrier;
-pub use identity::{IdentityAtStart, difference, read_identity, read_lineage, read_record};
 pub use journal::{
     EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, give_up_damaged_journal,
     journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal, set_damaged_journal_aside,
@@ -135,7 +131,6 @@ pub use plan::{Plan, PlannedStart, plan};
 pub use preallocation::Preallocation;
 #[expect(deprecated, reason = "earlier names keep working")]
 pub use preallocation::Room;
-pub use progress::vouch;
 pub use repairs::{read_execution, read_repairs};
 pub use restore::{
     Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,
@@ -146,8 +141,10 @@ pub use rewrite::{
     CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, made_header,
     make_checkpoint,
 };
+pub use right_to_vote::identity::{IdentityAtStart, difference, read_identity, read_lineage, read_record};
+pub use right_to_vote::progress::vouch;
+pub use right_to_vote::takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover, checkpoint_fingerprint};
 pub use stored_state::{Mismatch, Provenance, Resume, StoredPosition};
-pub use takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover};
 
 #[cfg(test)]
 mod tests;

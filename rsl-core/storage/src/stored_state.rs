@@ -105,6 +105,8 @@ pub struct Provenance {
     pub lineage: Option<Lineage>,
     /// No replica is known to have voted from it, as when a tool has just made it. So it has no loss that would explain a later state.
     pub is_unused: bool,
+    /// The caller names other members than the directory has voted with. A checkpoint would make that list permanent.
+    pub has_other_list: bool,
 }
 
 impl Provenance {
@@ -157,7 +159,7 @@ impl Resume {
         checkpoint: Option<&mut CheckpointReader>,
     ) -> io::Result<Resume> {
         let lineage = set.map(|set| Lineage { set, forks: Vec::new() });
-        Resume::of(stored, &Provenance { lineage, is_unused: false }, checkpoint)
+        Resume::of(stored, &Provenance { lineage, ..Provenance::default() }, checkpoint)
     }
 
     /// Compares a stored state with the checkpoint that the restart has chosen.

@@ -67,6 +67,10 @@ fn small_files_keep_their_bytes() {
     (record.past.has_met_history, record.past.history) = (true, vec![(Decree(20), 0), (Decree(32), 0x3232)]);
     assert_eq!(DirectoryRecord::decode(&record.encode()).unwrap(), record);
     dump.add("identity.dat, layout 3", record.encode());
+    (record.ballots, record.met) = ([(member("2"), 7)].into(), (0x33, 0b110));
+    (record.is_provisional, record.checkpoint) = (true, 0x4444);
+    assert_eq!(DirectoryRecord::decode(&record.encode()).unwrap(), record);
+    dump.add("identity.dat, layout 4", record.encode());
     dump.add("identity.dat after a restore", Lineage { set: SET, forks }.encode());
 
     let (mut repairs, command) = (Repairs::default(), CommandPosition { decree: Decree(41), index: 2 });

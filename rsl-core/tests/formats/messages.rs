@@ -7,8 +7,8 @@ use rsl_core::node::files::send_state;
 use rsl_core::types::{Decree, ProtocolVersion};
 use rsl_core::wire::admin::{Answer, Description, Edit, Findings, Request};
 use rsl_core::wire::{
-    Announcement, Header, LaneAddress, Link, ListHash, Message, Named, Refusal, Reminder, ServiceReport,
-    Standing, Statement, Vote, VoteContent, offer_lane,
+    Announcement, Header, LaneAddress, Link, ListHash, Message, Named, Reach, Refusal, Reminder,
+    ServiceReport, Standing, Statement, Supplement, Vote, VoteContent, offer_lane,
 };
 
 use crate::legacy::Samples;
@@ -42,6 +42,11 @@ fn messages_between_members_keep_their_bytes() {
     statement.history = [(Decree(10), 0), (Decree(40), 0x4141)].into_iter().collect();
     announcement.statement = Some(statement);
     dump.add("announcement with a statement", announcement.encode());
+    let mut supplement = Supplement::default();
+    supplement.began_with = Reach { committed: Decree(25), newest: Decree(30), ballot: 7 << 32 | 1 };
+    supplement.met = 0b110;
+    announcement.supplement = Some(supplement);
+    dump.add("announcement with a supplement", announcement.encode());
     let mut reminder = Reminder::default();
     (reminder.refusal, reminder.statement) = (Some(Refusal::OtherHistory), Some(statement));
     dump.add("refusal", Message::from(Named::Reminder(header, reminder)).encode().unwrap());

@@ -75,6 +75,8 @@ spec:
       containers:
         - name: store
           image: http-store:1
+          # The member id names its directory. A StatefulSet keeps the name of a pod together with its volume. A Deployment does not,
+          # so its pods would begin an empty set each time.
           args: ["$(POD)"]
           env:
             - name: POD

@@ -118,9 +118,13 @@ fn on_this_machine(id: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
     Ok((vec![member(1)?, member(2)?, member(3)?], format!("127.0.0.1:800{id}")))
 }
 
-/// One member on each of these hosts. The first part of its name is its id.
+/// One member on each of these hosts, given as `ID@HOST`. The id names the member's directory, so it has to last as long as the volume.
+/// Without one it is the first part of the host's name, which suits only names that outlive a container, like those of a StatefulSet.
 fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
-    let member = |host: &str| Member::new(host.split('.').next().unwrap_or(host), &format!("{host}:4100"));
+    let member = |entry: &str| {
+        let (id, host) = entry.split_once('@').unwrap_or((entry.split('.').next().unwrap_or(entry), entry));
+        Member::new(id, &format!("{host}:4100"))
+    };
     Ok((hosts.split_whitespace().map(member).collect::<Result<_, _>>()?, "0.0.0.0:8000".to_owned()))
 }
 

@@ -119,7 +119,9 @@ impl RestoreTarget for Restoring<'_> {
         *state.service.load_error.lock() = None;
         match self.needs(checkpoint.as_deref_mut()) {
             Ok(needs) => {
+                let names_members = checkpoint.is_some();
                 let is_loaded = host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path)));
+                self.provenance.has_other_list &= !(is_loaded && names_members);
                 is_loaded.then(|| self.read_ahead(decree)).is_some()
             }
             Err(error) => {
@@ -166,7 +168,7 @@ impl RestoreTarget for Restoring<'_> {
 
     fn save(&mut self, into: &mut dyn Write) -> SaveAnswer {
         let _lock = self.executor.state.callbacks.shared();
-        if self.executor.state.failure().is_some() {
+        if self.executor.state.failure().is_some() || self.provenance.has_other_list {
             SaveAnswer::Failed
         } else {
             self.executor.write_state(into)

@@ -57,6 +57,10 @@ pub struct Files {
     checkpoints: Mutex<Checkpoints>,
     /// The caller of the start names the members, so a restart does not need a checkpoint to know them.
     pub(crate) has_members: bool,
+    /// Those are not the members that the directory has recorded for its first configuration [V7-54].
+    pub(crate) has_other_list: bool,
+    /// The directory was empty at the start, and this one beside it has a history that may be this replica's.
+    pub(crate) history_beside: Option<PathBuf>,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
     /// Held while the files are checked for damage.
@@ -166,6 +170,8 @@ impl Files {
             checkpoint,
             checkpoints,
             has_members: false,
+            has_other_list: false,
+            history_beside: None,
             chain: Mutex::default(),
             scrubbing: Mutex::default(),
             identity: Default::default(),
@@ -245,8 +251,11 @@ impl Files {
     /// Writes the identity file with its newest contents.
     pub fn write_identity(&self) -> io::Result<()> {
         let _writing = self.identity.1.lock();
-        let record = self.identity.0.lock().clone();
-        record.map_or(Ok(()), |record| self.directory.write_record(&record))
+        let Some(mut record) = self.identity.0.lock().clone() else { return Ok(()) };
+        let bound_to = self.current_checkpoint().filter(|_| record.is_provisional);
+        record.checkpoint =
+            crate::storage::checkpoint_fingerprint(&**self.directory.disk(), self.directory.path(), bound_to);
+        self.directory.write_record(&record)
     }
 
     /// Stores or removes the mark that this replica has lost its history and has to learn it again.

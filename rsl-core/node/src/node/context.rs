@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::NodeSettings;
-use super::log::Marks;
 use super::readiness::{Absences, Lag};
 use super::reports::Reports;
+use super::right_to_vote::Marks;
 use crate::engine::{Event, StopReason};
 use crate::files::Files;
 use crate::format::Promise;

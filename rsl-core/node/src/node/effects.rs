@@ -4,7 +4,7 @@
 //! 2. The application gets its decrees, and then the questions that must follow them.
 //! 3. All records of the turn are written and synced once.
 //!
-//! The other messages wait in the outbox until that write has ended. All messages wait for the [marks](super::log::Marks).
+//! The other messages wait in the outbox until that write has ended. All messages wait for the [marks](super::right_to_vote::Marks).
 
 use std::mem;
 

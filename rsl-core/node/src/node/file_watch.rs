@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::checks::IdentityState;
 use super::context::Context;
 use super::duties::Turn;
+use super::right_to_vote::IdentityState;
 use super::{Action, Mark};
 use crate::engine::{Consensus, Event, Role, StopReason};
 use crate::files::Sight;

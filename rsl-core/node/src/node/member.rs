@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::checks::{IdentityState, Refusals, Summaries};
 use super::context::Context;
 use super::duties::{Duties, Trouble, Turn};
 use super::file_watch::FileWatch;
 use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
+use super::right_to_vote::{IdentityState, Refusals, Summaries};
 use super::service::Service;
 use super::wishes::Wishes;
 use super::{Action, NodeEvent, Order, ServiceStatus, Wish, readiness};
 use crate::engine::{
-    Answer, Apply, ConnectionId, Consensus, Effect, Event, FetchKind, PeerLink, Question, Role, StopReason,
+    Answer, Apply, ConnectionId, Consensus, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome,
+    StopReason,
 };
 use crate::files::Schedule;
 use crate::format::{DirectoryRecord, Repair, Subject};
@@ -112,6 +113,7 @@ impl Member {
             *cx.state.set_identity.lock() = identity.machine.settled();
         }
         identity.machine.set_adrift(identity.is_adrift(&cx.core));
+        identity.note_founders(&cx.core, actions);
         if cx.core.must_relearn() {
             cx.events.insert(0, Event::Founding(identity.founding(&cx.core, actions)));
         }
@@ -190,7 +192,7 @@ impl Member {
     fn own_answer(&self, cx: &Context<impl Consensus>, now: Instant) -> Option<Answer> {
         // A replica that has lost its identity would give the set a new one, and has also lost its recorded list of members [V7-45].
         let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
-        if is_adrift || now < cx.abstains_until {
+        if is_adrift || now < cx.abstains_until || self.identity.has_other_list_for(cx.core.reached().1) {
             return Some(Answer::MayLead(None));
         }
         let cookie = || self.service.agreed_skip(cx).map(|_| Bytes::new());
@@ -326,6 +328,13 @@ impl<C: Consensus> Duties<C> for Member {
                     cx.events.push(Event::Answered { question: *question, answer });
                     return None;
                 }
+            }
+            // The checkpoint would make the wrong list permanent.
+            Effect::Apply(Apply::Save(request))
+                if self.identity.has_other_list_for(request.configuration.number) =>
+            {
+                cx.events.push(Event::Saved(SaveOutcome::Failed));
+                return None;
             }
             Effect::Apply(apply) => {
                 if self.service.leads_without_state(cx, apply) {

@@ -8,7 +8,7 @@
 //! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
 //! | `duties.rs`, `member.rs` | calls the parts below, which a legacy replica lacks |
-//! | `checks/` | the identity of this directory, and the check of every sender's set, address, history and directory |
+//! | `right_to_vote/` | the identity and the marks of this directory, and the check of every sender's set, address, history and directory |
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
 //! | `service/` | digests, clocks, versions and repairs of a `Replicated` |
@@ -16,7 +16,6 @@
 //!
 //! Each part owns its state. Its methods take the shared `Context`, and name the other parts that they read.
 
-mod checks;
 mod context;
 mod duties;
 mod effects;
@@ -28,6 +27,7 @@ mod peers;
 mod queries;
 mod readiness;
 mod reports;
+pub(crate) mod right_to_vote;
 mod service;
 mod turn;
 mod wishes;
@@ -41,10 +41,10 @@ use bytes::Bytes;
 use self::context::Context;
 use self::duties::{Duties, LegacyDuties};
 pub use self::interface::{Action, Environment, NodeEvent, Observation};
-pub use self::log::Mark;
 use self::log::{Appends, BatchDelay};
 use self::member::Member;
 pub use self::peers::{Offer, Sources};
+pub use self::right_to_vote::Mark;
 pub use self::service::{Order, ServiceStatus};
 pub use self::wishes::{CookieMaker, Wish, WishState, is_met, named_by};
 use crate::engine::{Command, Consensus, Event, Output, Parameters, Restart, StopReason};

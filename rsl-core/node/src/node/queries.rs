@@ -135,10 +135,14 @@ impl<C: Consensus> ReplicaNode<C> {
         let own = *self.cx.state.set_identity.lock();
         let features = |node: &Node| Some((node.id, self.duties.features_of(node.id)?));
         *self.cx.state.features.lock() = members.nodes.iter().filter_map(features).collect();
+        let mut strangers = Vec::new();
         for (member, probe) in probes {
             match probe {
                 // A member of another set may have taken the address.
-                Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {}
+                Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {
+                    strangers
+                        .extend(Some(*member).filter(|id| own.is_some() && self.cx.members.contains(*id)));
+                }
                 Some((answer, _)) if answer.header.member == *member => {
                     self.cx.events.push(Event::Newcomer(Box::new(*answer)))
                 }
@@ -148,6 +152,8 @@ impl<C: Consensus> ReplicaNode<C> {
             }
         }
         let mut absent = self.cx.core.absent_from(members, probes);
+        absent.retain(|(member, _)| !strangers.contains(member));
+        absent.extend(strangers.into_iter().map(|member| (member, Absence::OtherSet)));
         // The application is notified of a checkpoint before the engine is, and may add a member at once.
         absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.cx.files.checkpoints().saved == 0);
         absent

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use super::checks::differences::{Difference, Finding};
 use super::readiness::News;
+use super::right_to_vote::differences::{Difference, Finding};
 use crate::engine::Report;
 use crate::format::Subject;
 use crate::types::{Instant, LogLimit, MemberId, TopicLimits};

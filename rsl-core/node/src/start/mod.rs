@@ -11,6 +11,7 @@ use std::sync::Arc;
 pub use errors::{OtherMember, StartError};
 
 use crate::files::{FileSettings, Files, Timer};
+use crate::node::right_to_vote::opening::{self, GivenList};
 use rsl_core_protocol::engine::Recovered;
 use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress, REPAIRS_FILE, Repairs};
 use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
@@ -142,15 +143,19 @@ impl Start<'_> {
         directory::make_room(&self);
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
-        directory::take_over(&self, &directory)?;
+        opening::take_over(&self, &directory)?;
         let found = IdentityAtStart::read(&**self.disk, directory.path());
         let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
         let mut identity = self
             .has_identity
-            .then(|| directory::open_identity(&self, &directory, found, random))
+            .then(|| opening::open_identity(&self, &directory, found, random))
             .transpose()?;
-        identity.iter_mut().try_for_each(|record| directory::check_list(&self, &directory, record))?;
+        let list = match &mut identity {
+            Some(record) => opening::check_list(&self, &directory, record)?,
+            None => GivenList::Fits,
+        };
         let mut provenance = Provenance::default();
+        provenance.has_other_list = list == GivenList::Other;
         provenance.lineage = identity.as_ref().and_then(DirectoryRecord::lineage);
         provenance.is_unused = directory.progress().is_ok_and(|progress| progress == Progress::default());
         target.identified(provenance);
@@ -159,12 +164,12 @@ impl Start<'_> {
         target.opened(&directory, repairs.clone());
 
         let restored = self.restore(&directory, target)?;
-        if let Some(record) = &identity {
-            directory::check_restored_list(&self, record, &restored.recovered)?;
-        }
         let resume = target.resume();
         if let Some(resume) = &resume {
             self.check_stored_state(resume, &restored.recovered)?;
+        }
+        if let (GivenList::GrowsSoleMember, Some(record)) = (list, &mut identity) {
+            opening::found_longer_list(&directory, record, &restored.recovered)?;
         }
         log_notes(&restored.notes, is_first);
         if let Some(given) = self.members {
@@ -183,8 +188,11 @@ impl Start<'_> {
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_vouched = directory.is_vouched();
+        let history_beside = opening::history_beside(&self, directory.path());
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
         files.has_members = self.members.is_some();
+        files.has_other_list = list == GivenList::Other && checkpoint.is_none();
+        files.history_beside = history_beside;
         files.make_room(0);
         Ok(Started {
             files: Arc::new(files),
@@ -271,4 +279,8 @@ fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
             "the given members are ignored: the directory holds another list of members"
         );
     }
+}
+
+pub(crate) fn random_bytes(random: &mut dyn FnMut() -> u64) -> [u8; 16] {
+    (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
 }

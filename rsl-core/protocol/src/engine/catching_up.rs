@@ -65,6 +65,11 @@ impl Engine {
             }
             Verdict::CopyState(source) => self.copy_state(source),
             Verdict::UpToDate { .. } if self.must_relearn() || self.leadership.awaits_application() => {}
+            Verdict::UpToDate { .. } if self.awaits_non_voter() => {}
+            Verdict::UpToDate { .. } if self.admission.asks_non_voters(&self.cx) => {
+                self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
+                self.consider_candidacy();
+            }
             // The next round asks again.
             Verdict::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
             Verdict::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {

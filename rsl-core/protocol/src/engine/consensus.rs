@@ -9,7 +9,7 @@ use super::{
 };
 use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use crate::wire::{Message, StatusResponse, Vote};
+use crate::wire::{Message, Reach, StatusResponse, Vote};
 
 /// One replica's consensus. The methods are those of [`Engine`]. A core that lacks a feature leaves its methods out.
 #[rustfmt::skip]
@@ -71,6 +71,8 @@ pub trait Consensus: Sized + Send {
     fn is_fetching(&self) -> bool { false }
     /// The newest accepted vote, and the number of the configuration that votes.
     fn reached(&self) -> (Position, u32) { (self.status().accepted, self.status().configuration) }
+    /// How far the durable log reaches.
+    fn reach(&self) -> Reach { Reach { committed: self.passed(), newest: self.accepted(), ballot: 0 } }
     /// The highest decree that it is known to lack.
     fn has_held(&self) -> Decree { Decree::ZERO }
     /// Why the replica does not vote.
@@ -183,6 +185,10 @@ impl Consensus for Engine {
 
     fn reached(&self) -> (Position, u32) {
         (self.cx.accepted.position(), self.cx.configuration.number)
+    }
+
+    fn reach(&self) -> Reach {
+        self.cx.reach()
     }
 
     fn concern(&self, event: &Event) -> Concern {

@@ -10,7 +10,7 @@ use super::settings::Parameters;
 use super::status::PeerVote;
 use super::window::Newest;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node, Position, ProtocolVersion};
-use crate::wire::{Header, Vote, VoteContent};
+use crate::wire::{Header, Reach, Vote, VoteContent};
 
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
@@ -218,6 +218,21 @@ impl Context {
     /// What this replica has accepted and promised durably.
     pub(super) fn durable_acceptor_state(&self) -> AcceptorState {
         self.log.durable_acceptor_state().unwrap_or_else(|| self.acceptor_state())
+    }
+
+    /// How far the durable log reaches [V7-46].
+    pub(super) fn reach(&self) -> Reach {
+        let AcceptorState { newest: Newest { position, is_linked }, configuration, .. } =
+            self.durable_acceptor_state();
+        // A vote without a link proves that its predecessor is chosen.
+        let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
+        // The members of an earlier configuration are gone, and a rank that is too low accuses nobody.
+        let is_current = configuration == self.configuration.number;
+        Reach {
+            committed: self.passed.max(proved).min(position.decree),
+            newest: position.decree,
+            ballot: if is_current { Reach::rank(position.ballot, &self.configuration.members) } else { 0 },
+        }
     }
 
     /// The first log record has waited so long for the disk that nothing should start that needs the log.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::acceptor::Acceptor;
-use super::admission::Admission;
 use super::bootstrap::Bootstrapping;
 use super::checkpointing::Checkpointing;
 use super::claims::Claims;
@@ -24,6 +23,7 @@ use super::prng::Prng;
 use super::proposer::Proposer;
 use super::reads::ReadIndex;
 use super::recovered::Restart;
+use super::right_to_vote::Admission;
 use super::settings::Parameters;
 use super::subscription::Subscription;
 use super::turn::Deferred;

@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use super::acceptor::MAX_BALLOT_ID;
-use super::admission::Circumstances;
 use super::claims::Claim;
 use super::context::Role;
 use super::core::Engine;
@@ -14,6 +13,7 @@ use super::leadership::Reason;
 use super::pace::Pace;
 use super::proposer::Proposal;
 use super::report::Report;
+use super::right_to_vote::Circumstances;
 use crate::types::{Ballot, Decree, MemberId, RareBranch};
 use crate::wire::{Named, Prepare, PrimaryCookie, Vote};
 
@@ -60,9 +60,16 @@ impl Engine {
         }
     }
 
-    /// A sole voter needs no answers, unless non-voting members may have what its directory has lost.
+    /// A sole voter needs no answers, unless non-voting members may have what its directory has lost, knowingly or not.
     fn asks_others(&self) -> bool {
-        !self.cx.peers.is_empty() && (!self.cx.decides_alone() || self.must_relearn())
+        !self.cx.peers.is_empty()
+            && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
+    }
+
+    /// Whether a sole voter that has just started lacks the answer of a non-voting member in this round.
+    pub(super) fn awaits_non_voter(&self) -> bool {
+        self.admission.asks_non_voters(&self.cx)
+            && self.cx.peers.keys().any(|member| !self.learner.has_answer(*member))
     }
 
     /// Acts on the answers of the status round.
@@ -156,6 +163,9 @@ impl Engine {
             self.claims.role_changed();
             self.handover.role_changed();
             tracing::info!(from = ?self.cx.role, to = ?role, accepted = %self.cx.accepted.position(), promised = %self.cx.promised, "role changes");
+        }
+        if matches!(role, Role::Secondary | Role::Preparing) {
+            self.admission.on_taking_part();
         }
         self.cx.role = role;
         self.leadership.enter_role(&self.cx);

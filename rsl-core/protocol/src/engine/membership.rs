@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 
-use super::admission::Admission;
 use super::checkpointing::Checkpointing;
 use super::context::{Context, Peer, Role, is_due};
 use super::effect::{AppendSeq, Destination, Effect};
 use super::emitter::Emitter;
 use super::input::{Origin, PeerLink};
 use super::recovered::Recovered;
+use super::right_to_vote::Admission;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
 use crate::wire::{Header, Join, Message, Named, Vote, message_checksum};
 

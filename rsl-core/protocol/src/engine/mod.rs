@@ -63,7 +63,7 @@
 //! | part | what it owns |
 //! |---|---|
 //! | `leadership.rs`, `leadership/` | election timer (set only in `timer.rs`), pre-vote, candidacy, quorum check |
-//! | `admission.rs`, `admission/` | the right to vote: new and damaged directories, added members, the progress file |
+//! | `right_to_vote/` | whether this directory may vote; beside the engine, the identity of the set and the check of each connection |
 //! | `window.rs` | the votes between the last passed decree and the newest one (version 7), and what is known to be chosen |
 //! | `acceptor.rs`, `vote_cache.rs` | plausible ballots, votes that wait, answers that wait for the application |
 //! | `proposer.rs`, `proposer/` | queued votes, votes in flight, their acknowledgements, the calls that wait for them |
@@ -87,7 +87,6 @@
 //! | `invariants.rs` | assertions after every turn |
 //! | `outbox.rs` | holds a message back until its log record is durable (used by the drivers) |
 //! | `consensus.rs` | the trait through which a driver runs this engine or the model of the legacy library |
-//! | `identity/` | the check of each connection before the engine gets its messages; the identity of the set |
 //!
 //! # Messages
 //!
@@ -158,7 +157,6 @@
 
 mod accepting;
 mod acceptor;
-mod admission;
 mod bootstrap;
 mod catching_up;
 mod checkpointing;
@@ -174,7 +172,6 @@ mod emitter;
 mod forwarding;
 mod handover;
 mod heartbeats;
-mod identity;
 mod input;
 mod invariants;
 mod lagging;
@@ -195,6 +192,7 @@ mod receive;
 mod reconfiguring;
 mod recovered;
 mod report;
+mod right_to_vote;
 mod settings;
 mod status;
 mod subscription;
@@ -206,7 +204,6 @@ mod window;
 mod tests;
 
 pub use self::core::Engine;
-pub use admission::{Founding, Wait};
 pub use claims::Claim;
 pub use concern::Concern;
 pub use consensus::Consensus;
@@ -217,7 +214,6 @@ pub use effect::{
     FetchId, FetchKind, Output, Question, QuestionId, RequestToken, SaveRequest, StopReason,
 };
 pub use forwarding::{Fate, Write};
-pub use identity::{Caller, IdentityAlert, Sender, SetIdentity, Step, View};
 pub use input::{
     Answer, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request, SaveOutcome,
 };
@@ -228,6 +224,7 @@ pub use prng::Prng;
 pub use reads::ReadToken;
 pub use recovered::{CheckpointInfo, LogFileInfo, Recovered, Restart};
 pub use report::Report;
+pub use right_to_vote::{Caller, Founding, IdentityAlert, Sender, SetIdentity, Step, View, Wait};
 pub use settings::Parameters;
 pub use status::{PeerVote, Status};
 pub use window::Window;

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::admission::Wait;
 use super::checkpointing::Checkpointing;
 use super::context::{Context, Role};
+use super::right_to_vote::Wait;
 use crate::types::{MemberId, Node};
 use crate::wire::{Announcement, StatusResponse};
 

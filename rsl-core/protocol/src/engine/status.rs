@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::admission::Wait;
 use super::context::Role;
 use super::core::Engine;
 use super::participation::{Absence, Probe, Unready, absence};
 use super::recovered::LogFileInfo;
+use super::right_to_vote::Wait;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
 use crate::wire::{LogRange, Message};
 

@@ -8,27 +8,24 @@
 //! | `checkpoint.rs` | checkpoint headers, versions 1 to 6 |
 //! | `body.rs` | the application's bytes in a checkpoint |
 //! | `names.rs` | file names |
-//! | `identity.rs` | the identity file |
+//! | `right_to_vote/` | the identity file, the progress file and the promise file |
 //! | `journal.rs` | the journal that many replicas share |
-//! | `progress.rs` | the progress file |
-//! | `small.rs` | `defunct.txt` and the promise file |
+//! | `defunct.rs` | `defunct.txt` |
 
 mod body;
 mod checkpoint;
-mod identity;
+mod defunct;
 mod journal;
 mod names;
-mod past;
-mod progress;
 mod record;
 mod repairs;
+mod right_to_vote;
 mod scan;
-mod small;
 mod stream;
 
 pub use body::{BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout};
 pub use checkpoint::{CheckpointHeader, HeaderEncodeError, HeaderError};
-pub use identity::{DirectoryRecord, Identity, IdentityError, Lineage, MemberRecord, Subject};
+pub use defunct::{decode_defunct, encode_defunct};
 pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, JournalMark};
 pub use journal::{FileNote, journal_id};
 pub use names::{
@@ -36,12 +33,13 @@ pub use names::{
     OWNER_FILE, PROMISE_FILE, TEMP_DIRECTORY, is_foreign,
 };
 pub use names::{copy_mark, parse_copy_mark};
-pub use past::Past;
-pub use progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
 pub use repairs::{EXECUTION_FILE, ExecutionNote, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};
+pub use right_to_vote::{
+    DirectoryRecord, Identity, IdentityError, Lineage, MemberRecord, PROGRESS_FILE, Past, Progress, Promise,
+    PromiseError, Subject, VOUCH_FILE,
+};
 pub use scan::{FaultReason, LogEnd, LogFault, LogScanner, ReadAt, Step, Tail, TailRecord, read_exact_at};
-pub use small::{Promise, PromiseError, decode_defunct, encode_defunct};
 pub use stream::{RecordStream, StreamError};
 
 #[cfg(test)]

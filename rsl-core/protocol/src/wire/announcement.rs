@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{Reader, put_ballot};
 use super::parcel::Field as _;
-use super::{DecodeError, EncodeError, Message, Statement, checksum, parcel};
+use super::{DecodeError, EncodeError, Message, Statement, Supplement, checksum, parcel};
 use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, SetId, SetProposal};
 
 /// The first bytes of the trailer.
@@ -64,6 +64,8 @@ pub struct Announcement {
     pub standing: Option<Standing>,
     /// Its configuration and its history. Earlier releases send none.
     pub statement: Option<Statement>,
+    /// It travels only after a statement. Releases before 1.2.0 send none.
+    pub supplement: Option<Supplement>,
 }
 
 /// What a member says about its right to vote, so that the others can compare it with what they remember [V7-46].
@@ -131,6 +133,7 @@ impl Announcement {
             lane: None,
             standing: None,
             statement: None,
+            supplement: None,
         }
     }
 
@@ -160,7 +163,8 @@ impl Announcement {
             + passed.map_or(0, |_| PASSED)
             + self.lane.map_or(0, |_| LANE)
             + self.standing.map_or(0, |_| STANDING);
-        let mut out = BytesMut::with_capacity(usize::from(size) + STATEMENT.len() + self.statement.size());
+        let stated = STATEMENT.len() + self.statement.size() + self.supplement.size();
+        let mut out = BytesMut::with_capacity(usize::from(size) + stated);
         out.put_slice(MAGIC);
         out.put_u16_le(size);
         out.put_u16_le(self.highest_version);
@@ -191,6 +195,9 @@ impl Announcement {
         if let Some(statement) = &self.statement {
             out.put_slice(STATEMENT);
             statement.put(&mut out);
+            if let Some(supplement) = &self.supplement {
+                supplement.put(&mut out);
+            }
         }
         out.freeze()
     }
@@ -211,9 +218,11 @@ impl Announcement {
             return None;
         }
         // The checksum of the packet covers the statement.
-        let statement = rest[length.into()..].strip_prefix(STATEMENT).map(|fields| bytes.slice_ref(fields));
-        let statement = statement.and_then(|fields| Statement::read(&mut Reader::new(&fields)).ok());
-        Some(Announcement { statement, ..Announcement::read(&bytes.slice_ref(fields)).ok()?? })
+        let stated = bytes.slice_ref(rest[length.into()..].strip_prefix(STATEMENT).unwrap_or_default());
+        let mut stated = Reader::new(&stated);
+        let statement = Statement::read(&mut stated).ok();
+        let supplement = statement.and_then(|_| Supplement::read(&mut stated).ok());
+        Some(Announcement { statement, supplement, ..Announcement::read(&bytes.slice_ref(fields)).ok()?? })
     }
 
     /// Returns `None` for a trailer without a directory.
@@ -249,6 +258,7 @@ impl Announcement {
             lane,
             standing,
             statement: None,
+            supplement: None,
         }))
     }
 }

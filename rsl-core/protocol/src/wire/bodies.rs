@@ -91,6 +91,8 @@ bodies! {
         pub client_address: Option<Bytes>,
         /// Its configuration and its history.
         pub statement: Option<Statement>,
+        /// The [rank](super::Reach::rank) of the ballot of its newest durable entry.
+        pub ballot: Option<u64>,
     }
 
     /// What the members tell each other several times a second while an operator wants other members [V7-56].
@@ -169,5 +171,12 @@ bodies! {
         pub refusal: Option<Refusal>,
         /// The sender's configuration, and its history at the decrees that the receiver has stated.
         pub statement: Option<Statement>,
+        /// The [rank](super::Reach::rank) of the ballot that the receiver has reported with that decree.
+        pub ballot: Option<u64>,
+        /// In place of `held`, if the receiver's present process has reported the decree. Earlier releases compare `held` with the start
+        /// of their process, and would take themselves for old.
+        pub held_in_this_run: Option<Decree>,
+        /// With the refusal of another set: the sender's identity is provisional, and its history continues the receiver's [V7-48].
+        pub continues_history: Option<bool>,
     }
 }

@@ -66,7 +66,7 @@ pub use message::{
 pub use named::{Kind, Named};
 pub use numbered::{Doubt, InquiryResponse, ReadIndexResponse};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
-pub use statement::{HistorySample, ListHash, Refusal, Statement};
+pub use statement::{HistorySample, ListHash, Reach, Refusal, Statement, Supplement};
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};
 pub use wish::Obstacle;

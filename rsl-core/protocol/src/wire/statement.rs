@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use super::codec::Reader;
 use super::parcel::{Field, bodies};
 use super::{DecodeError, checksum};
-use crate::types::{Decree, MemberId, MemberSet, Node};
+use crate::types::{Ballot, Decree, MemberId, MemberSet, Node};
 
 bodies! {
     /// The configuration and the history of a member. It follows each [`Announcement`](super::Announcement), and stands inside other
@@ -34,6 +34,27 @@ bodies! {
         pub history: HistorySample,
     }
 
+    /// What a member states after its [`Statement`]. It ends the message, so it can grow.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Supplement {
+        /// How far its log reached when this process started [V7-46].
+        pub began_with: Reach,
+        /// Until it has voted: the founders that it knows to have been started, one bit for each in the order of the ids [V7-54].
+        pub met: u64,
+    }
+
+    /// How far a log reaches [V7-46].
+    #[derive(Copy)]
+    pub struct Reach {
+        /// The last decree that it knows to be committed.
+        pub committed: Decree,
+        /// The decree of its newest entry.
+        pub newest: Decree,
+        /// The [rank](Self::rank) of the ballot of that entry.
+        pub ballot: u64,
+    }
+
     /// Stands for the ids and the votes of a list of members. Addresses and order do not count, because each machine may have its
     /// own names for the others.
     #[derive(Copy)]
@@ -41,6 +62,25 @@ bodies! {
         sum: u64,
         /// A Bloom filter of the ids, in two halves.
         filter: (u64, u64),
+    }
+}
+
+impl Reach {
+    /// A log that holds everything.
+    pub const ALL: Reach = Reach { committed: Decree(u64::MAX), newest: Decree(u64::MAX), ballot: u64::MAX };
+
+    /// A number that orders the ballots of a set: the ballot's own number, and in the lower half its owner's place among the members.
+    #[must_use]
+    pub fn rank(ballot: Ballot, members: &MemberSet) -> u64 {
+        u64::from(ballot.id) << 32
+            | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
+    }
+
+    /// Whether this may be the log that has held the committed decree `held`, when its newest entry had a ballot of this rank. The
+    /// length alone does not tell: an uncommitted tail of an earlier primary may reach beyond any decree.
+    #[must_use]
+    pub fn holds(self, held: Decree, ballot: u64) -> bool {
+        self.committed >= held || (self.newest >= held && self.ballot >= ballot)
     }
 }
 

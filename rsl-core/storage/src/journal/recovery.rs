@@ -13,7 +13,7 @@ use crate::format::{
     PROMISE_FILE, Promise, Record, Step, journal_id,
 };
 use crate::guard;
-use crate::progress::{read_progress, write_progress};
+use crate::right_to_vote::progress::{read_progress, write_progress};
 use crate::types::{Ballot, Decree};
 
 /// The maximum size of `journal.dat`.

@@ -53,8 +53,11 @@ fn a_start_knows_what_a_damaged_identity_file_means() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         bytes
     });
-    let mut later = bytes[..bytes.len() - 8].to_vec();
-    later[8] = 2;
+    let mut record = crate::format::DirectoryRecord::from(identity);
+    record.is_provisional = true;
+    let mut later = record.encode().to_vec();
+    later.truncate(later.len() - 8);
+    later[8] += 1;
     later.extend(b"a field of a later layout");
     for damaged in cut.chain(flipped).chain([later.clone()]) {
         let start = found(&damaged);
@@ -106,7 +109,7 @@ fn a_store_of_another_history_is_refused() {
     put_log(&disk, 0, &(1..=9).map(|decree| vote(decree, 1)).collect::<Vec<_>>());
     let recovered = start(&disk).0.unwrap().recovered;
     let lineage = Lineage { set: set(1), forks: Vec::new() }.fork(set(2), Decree(5));
-    let directory = Provenance { lineage: Some(lineage), is_unused: false };
+    let directory = Provenance { lineage: Some(lineage), ..Provenance::default() };
     for (of, decree, fits) in [(2, 8, true), (1, 5, true), (1, 6, false), (3, 1, false), (2, 10, false)] {
         let stored = StoredPosition { set: Some(set(of)), decree: Decree(decree) };
         let checked = Resume::of(stored, &directory, None).unwrap().check(&recovered);

@@ -176,7 +176,7 @@ fn a_directory_that_was_used_without_its_journal_keeps_its_log() {
     disk.put(&name, &bytes);
     assert_eq!(last_decree(&disk, 1, None), 3);
     assert_eq!(disk.get(&name).unwrap(), bytes);
-    let progress = crate::progress::read_progress(&disk, &root().join("1")).unwrap();
+    let progress = crate::right_to_vote::progress::read_progress(&disk, &root().join("1")).unwrap();
     assert_eq!(progress.chosen, Decree(2), "a log that ends before the journal's votes has lost something");
     let relearn = crate::read_promise(&disk, &root().join("1")).unwrap().relearn;
     assert!(

@@ -312,6 +312,10 @@ fn a_store_that_names_no_set_is_replaced_at_the_first_start() {
     let lineage = Some(Lineage { set: restore_until(&disk, at("4.1")).unwrap(), forks: Vec::new() });
     let mut checkpoint = CheckpointReader::open(&disk, &path("new/2.codex")).unwrap();
     let stored = StoredPosition { set: None, decree: Decree(4) };
-    let resume = Resume::of(stored, &Provenance { lineage, is_unused: true }, Some(&mut checkpoint));
+    let resume = Resume::of(
+        stored,
+        &Provenance { lineage, is_unused: true, ..Provenance::default() },
+        Some(&mut checkpoint),
+    );
     assert!(resume.unwrap().loads_checkpoint());
 }

@@ -162,3 +162,29 @@ fn a_made_checkpoint_is_the_operators_word_once() {
     copy_checkpoint(&receiver, request, &mut &file[..]).unwrap();
     assert_eq!(receiver.take_over().unwrap(), []);
 }
+
+/// The legacy program has replaced the history under no higher ballot, and has saved a checkpoint of the same decree.
+#[test]
+fn beside_legacy_members_the_hashes_are_bound_to_their_checkpoint() {
+    for is_provisional in [true, false] {
+        let disk = disk();
+        let directory = used(&disk);
+        let save_state = |state: &[u8]| {
+            let Record::Vote(next) = vote(8, 1) else { panic!("a vote") };
+            save(&directory, new_checkpoint(7, next, ballot(1)), state).unwrap();
+        };
+        save_state(b"first");
+        let mut record = read_record(&disk, &root()).unwrap().unwrap();
+        (record.is_provisional, record.past.history) = (is_provisional, vec![(Decree(0), 0), (Decree(7), 5)]);
+        record.checkpoint = crate::checkpoint_fingerprint(&disk, &root(), Some(Decree(7)));
+        directory.write_record(&record).unwrap();
+        assert_eq!(directory.take_over().unwrap(), []);
+
+        disk.remove(&path("7.codex")).unwrap();
+        save_state(b"other");
+        assert_eq!(directory.take_over().unwrap() == [Takeover::OtherCheckpoint], is_provisional);
+        let now = read_record(&disk, &root()).unwrap().unwrap();
+        assert_eq!([now.past.history.is_empty(), now.members.is_empty()], [is_provisional; 2]);
+        assert_eq!((directory.take_over().unwrap(), directory.progress().unwrap()), (vec![], progress(9)));
+    }
+}

@@ -8,8 +8,8 @@ use super::Usable;
 use crate::format::{JOURNAL_FILE, Progress, TEMP_DIRECTORY};
 use crate::history::{owner, settings};
 use crate::plan::{SimulatedApplication, plan_for};
-use crate::progress::read_progress;
 use crate::replay::Help;
+use crate::right_to_vote::progress::read_progress;
 use crate::types::{MemberId, MemberSet, ProtocolVersion};
 use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover, missing_from_logs};
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::create_directories;
 use crate::format::{CheckpointHeader, FileName, IDENTITY_FILE, Lineage};
 use crate::history::checksum_of;
-use crate::identity::{SCRATCH, checksum_of_ids, write_lineage};
 use crate::rewrite::{PendingChange, changed_header, rewrite};
+use crate::right_to_vote::identity::{SCRATCH, checksum_of_ids, write_lineage};
 use crate::types::{MemberSet, Node, SetId};
 use crate::{
     CheckpointError, CheckpointReader, DirectoryError, Disk, DiskFile, OpenMode, RewriteError,

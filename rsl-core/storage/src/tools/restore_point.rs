@@ -19,8 +19,8 @@ use crate::format::{
     CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, Promise, Record, Repairs,
 };
 use crate::history::{require_equal, wrong_result};
-use crate::identity::checksum_of_ids;
 use crate::rewrite::{publish, with_suffix};
+use crate::right_to_vote::identity::checksum_of_ids;
 use crate::types::{Ballot, CommandPosition, Decree, DirectoryId, MemberId, MemberSet, Node, SetId};
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 use crate::{

@@ -2,9 +2,6 @@
 
 mod appends;
 mod batch_delay;
-mod marks;
 
 pub(super) use self::appends::Appends;
 pub(super) use self::batch_delay::BatchDelay;
-pub use self::marks::Mark;
-pub(super) use self::marks::Marks;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use crate::engine::{Consensus, Destination, Event, PeerLink};
 use crate::node::Action;
-use crate::node::checks::REPEAT_INTERVAL;
 use crate::node::context::Context;
 use crate::node::duties::Turn;
+use crate::node::right_to_vote::REPEAT_INTERVAL;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Announcement, Header, Kind, Message, Named};
 

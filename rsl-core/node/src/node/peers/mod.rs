@@ -10,7 +10,7 @@ pub(super) use self::pipelining::PipeliningSwitch;
 pub(super) use self::releases::Founding;
 pub(super) use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
-use super::checks::{IdentityState, Summaries};
+use super::right_to_vote::{IdentityState, Summaries};
 use crate::types::MemberId;
 
 /// What this replica knows about the other members.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::engine::{Consensus, Role};
-use crate::node::checks::IdentityState;
+use crate::node::right_to_vote::IdentityState;
 use crate::node::{Environment, NodeSettings};
 use crate::types::{Decree, Instant};
 

@@ -7,9 +7,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::engine::{Consensus, Role};
-use crate::node::checks::IdentityState;
 use crate::node::context::Context;
 use crate::node::duties::Turn;
+use crate::node::right_to_vote::IdentityState;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
 

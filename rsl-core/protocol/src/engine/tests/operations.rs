@@ -25,6 +25,37 @@ fn is_executed(cluster: &Cluster, member: u64, token: u64) -> bool {
     cluster.replicas[&member].ended().contains(&(token, None))
 }
 
+/// It leads as soon as all have answered, and without them after a few election delays [V7-46].
+#[test]
+fn a_sole_voter_asks_its_non_voting_members_before_it_leads() {
+    let mut set = MemberSet::clone(&members(1..=3));
+    set.nodes.iter_mut().zip(1..).for_each(|(node, number)| *node = node.voting(number == 1));
+    let (set, held) = (Configuration { members: Arc::new(set), ..configuration(1..=3) }, at(5, 2, 1));
+    let start = || {
+        let mut voter = TestReplica::new(settings(1), recovered(&set, held, held.ballot), 1);
+        voter.receive(2, status_response(held, held, 2, 0));
+        assert_eq!(voter.engine.role(), Role::Initializing);
+        voter
+    };
+    let mut voter = start();
+    voter.receive(3, status_response(held, held, 3, 0));
+    assert_eq!(voter.engine.role(), Role::Primary);
+
+    let mut voter = start();
+    voter.receive(3, status_response(at(9, 2, 1), held, 3, 0));
+    assert_eq!(
+        (voter.engine.role(), voter.fetches.len()),
+        (Role::Initializing, 1),
+        "it fetches what it lacks"
+    );
+
+    let (mut voter, delay) = (start(), settings(1).election_delay);
+    voter.wait(4 * delay);
+    assert_eq!(voter.engine.role(), Role::Initializing);
+    voter.wait(2 * delay);
+    assert_eq!(voter.engine.role(), Role::Primary);
+}
+
 #[test]
 fn non_voting_members_follow_and_count_for_nothing() {
     let mut cluster = with_voters(3, 6);

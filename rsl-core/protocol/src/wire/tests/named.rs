@@ -84,16 +84,9 @@ fn own_messages() -> Vec<(Named, Message)> {
     let learner = Header { ballot: Ballot::EMPTY, ..from };
     let (incarnation, generation, held) = (1, 2, Decree(3));
     let (checksums, wants_checkpoint) = (vec![(Decree(4), 5)], Decree(6));
-    let summary = Summary {
-        incarnation,
-        generation,
-        held,
-        checksums,
-        wants_checkpoint,
-        client_address: None,
-        statement: None,
-    };
-    let reminder = Reminder { incarnation, generation, held, refusal: None, statement: None };
+    let summary =
+        Summary { incarnation, generation, held, checksums, wants_checkpoint, ..Summary::default() };
+    let reminder = Reminder { incarnation, generation, held, ..Reminder::default() };
     let at = crate::types::CommandPosition { decree: Decree(8), index: 9 };
     let report = ServiceReport {
         incarnation,
@@ -130,8 +123,8 @@ fn own_messages() -> Vec<(Named, Message)> {
         (holds(Some(Doubt { run: 9, has_history: false })), response(inquiry, 9, 16)),
         (holds(Some(Doubt { run: 9, has_history: true })), response(inquiry, 9, 17)),
         (Named::Receipt(sender(), ()), Message::Prepare(carrier(8, &[], b""))),
-        (Named::Summary(sender(), summary), Message::Prepare(carrier(9, &[1, 2, 3, 1, 4, 5, 6], b"\0\0"))),
-        (Named::Reminder(sender(), reminder), Message::Prepare(carrier(10, &[1, 2, 3], b"\0\0"))),
+        (Named::Summary(sender(), summary), Message::Prepare(carrier(9, &[1, 2, 3, 1, 4, 5, 6], &[0; 3]))),
+        (Named::Reminder(sender(), reminder), Message::Prepare(carrier(10, &[1, 2, 3], &[0; 5]))),
         (
             Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
             Message::Prepare(carrier(11, &[1, 5, 6], b"")),

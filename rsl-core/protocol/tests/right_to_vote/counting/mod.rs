@@ -3,11 +3,16 @@
 //! The main model has shown that Paxos is safe among sound members of one list. So here a quorum elects and commits in one
 //! step, which leaves room for twins, differing lists and whole-set restores.
 
+mod acquaintance;
 mod checkpoints;
 mod founding;
 mod identity;
+mod invitation;
 mod recorded_list;
 mod restore;
+mod strangers;
+mod swaps;
+mod tails;
 mod twins;
 
 use std::fmt::Debug;

@@ -124,7 +124,7 @@ fn a_directory_without_its_journal_has_been_in_use() {
     let disk = after_power_failure();
     flip(&disk, "journal/1.journal");
     assert_eq!(open_member(&disk, "1", Some(3)), Ok(true));
-    assert_eq!(crate::progress::read_progress(&disk, &path("1")).unwrap().configuration, 1);
+    assert_eq!(crate::right_to_vote::progress::read_progress(&disk, &path("1")).unwrap().configuration, 1);
 }
 
 /// [HARD-398] The first record of a log is not in the journal. Without it, the later ones would look like an interrupted write.

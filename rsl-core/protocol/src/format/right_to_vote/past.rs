@@ -77,7 +77,14 @@ impl Past {
         self.releases.iter().find(|entry| *entry & !0xFF == name).map(|entry| u64::from(entry & 0xFF))
     }
 
-    pub(super) fn put(&self, out: &mut BytesMut) {
+    /// Whether a member has announced nothing when it was last heard, in a set that a legacy member can follow.
+    #[must_use]
+    pub fn has_legacy_member(&self) -> bool {
+        self.highest_ballot.is_some() && self.releases.iter().any(|entry| entry.to_le_bytes()[0] == 0)
+    }
+
+    /// Leaves room for `following` bytes.
+    pub(super) fn put(&self, out: &mut BytesMut, following: usize) {
         let (decree, ballot) = self.founded_at.unwrap_or_default();
         let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
         let releases = &self.releases[..self.releases.len().min(MAX_MEMBERS)];
@@ -97,7 +104,7 @@ impl Past {
         out.put_u64_le(list.len() as u64);
         list.iter().for_each(|entry| out.put_u64_le(*entry));
         // Beside many members, the oldest hashes after the first have no room.
-        let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len()) / 16;
+        let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);
         for (decree, hash) in self.history.iter().take(1).chain(self.history.iter().skip(1 + excess)) {
@@ -177,7 +184,7 @@ mod tests {
 
     use super::*;
     use crate::format::{Identity, MemberRecord};
-    use crate::types::{DirectoryId, MemberId, MemberSet, Node};
+    use crate::types::{DirectoryId, Fork, MemberId, MemberSet, Node, SetId};
 
     const CHECKPOINT: Option<Decree> = Some(Decree(9));
 
@@ -249,8 +256,13 @@ mod tests {
         };
         (record.members, record.past.list) = ((1..=32).map(known).collect(), (1..=32).collect());
         record.past.history = (0..200).map(|decree| (Decree(decree), decree)).collect();
+        record.ballots = record.members.iter().map(|known| (known.member, 7)).collect();
+        record.forks = vec![Fork { parent: SetId::from_bytes([2; 16]).unwrap(), decree: Decree(1) }; 16];
+        (record.past.releases, record.past.highest_ballot) = (vec![1; 32], Some(7));
         let bytes = record.encode();
-        let history = DirectoryRecord::decode(&bytes).unwrap().past.history;
+        let DirectoryRecord { past: Past { history, .. }, ballots, .. } =
+            DirectoryRecord::decode(&bytes).unwrap();
+        assert_eq!(ballots, record.ballots);
         assert!(bytes.len() <= MAX_SIZE);
         assert_eq!((history[0], history.last()), ((Decree(0), 0), Some(&(Decree(199), 199))));
     }

@@ -1,22 +1,10 @@
-//! The small files of a working directory: `defunct.txt`, and the promise file that legacy does not have.
+//! The promise file. Legacy directories do not have it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 use crate::wire::codec::{Reader, put_ballot};
 use crate::wire::{DecodeError, checksum};
-
-/// Reads `defunct.txt`: its first four bytes, or 0 if there are fewer [STOR-7].
-#[must_use]
-pub fn decode_defunct(bytes: &[u8]) -> u32 {
-    bytes.first_chunk::<4>().map_or(0, |number| u32::from_le_bytes(*number))
-}
-
-/// The four bytes of `defunct.txt` [STOR-7].
-#[must_use]
-pub const fn encode_defunct(number: u32) -> [u8; 4] {
-    number.to_le_bytes()
-}
 
 /// What a replica must remember although no log or checkpoint that a restart reads contains it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

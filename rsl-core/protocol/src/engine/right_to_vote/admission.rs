@@ -17,25 +17,27 @@ use std::time::Duration;
 
 use self::newcomers::Newcomers;
 use self::progress::Noted;
-use super::acceptor::Acceptor;
-use super::context::{Context, Role};
-use super::effect::{AppendSeq, Destination};
-use super::emitter::Emitter;
-use super::input::{Direction, Origin};
-use super::recovered::Recovered;
-use super::report::Report;
-use super::window::{LogWindow, Newest};
+use crate::engine::acceptor::Acceptor;
+use crate::engine::context::{Context, Role};
+use crate::engine::effect::{AppendSeq, Destination};
+use crate::engine::emitter::Emitter;
+use crate::engine::input::{Direction, Origin};
+use crate::engine::recovered::Recovered;
+use crate::engine::report::Report;
+use crate::engine::window::{LogWindow, Newest};
 use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
 use crate::wire::{Doubt, Header, InquiryResponse, Named, Prepare, PrimaryCookie};
 
-pub(super) use rule::Circumstances;
+pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
 pub use wait::Wait;
 
 /// A wait is reported after this time, and again after each interval.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// For so many election delays after its start, a sole voter waits for the answers of its non-voting members.
+const NON_VOTER_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry of this run.
 #[derive(Clone, Copy, Debug)]
@@ -136,7 +138,7 @@ impl Loss {
 
 /// The records that the directory may have lost, and the progress that it has recorded.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(in crate::engine) struct Admission {
     /// A part of the history is missing: the newest vote that this replica is known to have accepted. It does not vote
     /// before it has learned that decree again.
     relearn: Option<Position>,
@@ -147,12 +149,15 @@ pub(super) struct Admission {
     noted: Noted,
     /// Its last admission was that of a founder.
     has_founded: bool,
+    /// When the directory has started as a sound one, until it first takes part. No member has confirmed that it is not an old copy.
+    unconfirmed_since: Option<Instant>,
 }
 
 impl Admission {
-    pub(super) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Admission {
+    pub(in crate::engine) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Admission {
         let loss = Loss::recover(disk, run, now);
         Admission {
+            unconfirmed_since: (loss.is_none() && disk.relearn.is_none()).then_some(now),
             relearn: disk.relearn,
             loss,
             newcomers: Newcomers::default(),
@@ -162,32 +167,44 @@ impl Admission {
     }
 
     /// Whether the directory may lack something, so that this replica does not vote yet.
-    pub(super) const fn is_pending(&self) -> bool {
+    pub(in crate::engine) const fn is_pending(&self) -> bool {
         self.loss.is_some() || self.relearn.is_some()
     }
 
+    /// Whether a sole voter still asks its non-voting members before it leads. Only they can know that its directory is old [V7-46].
+    pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
+        let is_recent = |since| cx.now.since(since) < NON_VOTER_DELAYS * cx.settings.election_delay;
+        cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)
+    }
+
+    /// The replica has got past its first status rounds.
+    pub(in crate::engine) const fn on_taking_part(&mut self) {
+        self.unconfirmed_since = None;
+    }
+
     /// The position that the directory has to record as missing.
-    pub(super) fn mark(&self) -> Option<Position> {
+    pub(in crate::engine) fn mark(&self) -> Option<Position> {
         let loss = self.loss.as_ref()?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
     /// Takes what the progress file proves, before the first turn.
-    pub(super) const fn note_proved(&mut self, progress: Progress) {
+    pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
             loss.proved = progress;
         }
     }
 
     /// The highest decree that the directory is known to have lost.
-    pub(super) fn has_held(&self) -> Decree {
+    pub(in crate::engine) fn has_held(&self) -> Decree {
         let proved = self.loss.as_ref().map_or_else(Progress::default, |loss| loss.proved);
         let missing = self.relearn.into_iter().chain(proved.newest).map(|position| position.decree);
         missing.fold(proved.chosen, Decree::max)
     }
 
     /// Another member shows that the directory has lost something, and that it has held the decree `held`.
-    pub(super) fn begin_loss(&mut self, cx: &Context, held: Decree) {
+    pub(in crate::engine) fn begin_loss(&mut self, cx: &Context, held: Decree) {
+        self.unconfirmed_since = None;
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
         // The loss is older than this run, so the answers to earlier inquiries would count too.
@@ -198,17 +215,17 @@ impl Admission {
         loss.proved.configuration = loss.proved.configuration.max(number);
     }
 
-    pub(super) const fn on_founding(&mut self, founding: Founding) {
+    pub(in crate::engine) const fn on_founding(&mut self, founding: Founding) {
         if let Some(loss) = &mut self.loss {
             loss.founding = founding;
         }
     }
 
-    pub(super) const fn has_founded(&self) -> bool {
+    pub(in crate::engine) const fn has_founded(&self) -> bool {
         self.has_founded
     }
 
-    pub(super) const fn on_vouched(&mut self) {
+    pub(in crate::engine) const fn on_vouched(&mut self) {
         self.relearn = None;
         if let Some(loss) = &mut self.loss
             && loss.vouched.is_none()
@@ -218,14 +235,14 @@ impl Admission {
     }
 
     /// The directory has joined another set, so what its files have proved of the last one is void [V7-55].
-    pub(super) fn on_other_set(&mut self, cx: &Context) {
+    pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
         }
     }
 
     /// Asks members what they hold. It tells nothing about this replica, so it does not wait for the log.
-    pub(super) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
+    pub(in crate::engine) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
         let Some(loss) = &mut self.loss else { return };
         loss.asked += 1;
         let message = Named::Inquiry(Header::anonymous(cx.version), loss.asked);
@@ -233,7 +250,7 @@ impl Admission {
     }
 
     /// What this replica says about its directory in answer to an inquiry.
-    pub(super) fn doubt(&self, cx: &Context) -> Option<Doubt> {
+    pub(in crate::engine) fn doubt(&self, cx: &Context) -> Option<Doubt> {
         let has_history = match &self.loss {
             Some(loss) if loss.holds_all(cx) => return None,
             Some(loss) => loss.has_history(cx),
@@ -243,7 +260,7 @@ impl Admission {
     }
 
     /// Notes the answer to an inquiry.
-    pub(super) fn note_inquiry_answer(
+    pub(in crate::engine) fn note_inquiry_answer(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
@@ -291,7 +308,13 @@ impl Admission {
     }
 
     /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.
-    pub(super) fn note_query(&mut self, cx: &Context, out: &mut Emitter, from: &Origin, query: &Header) {
+    pub(in crate::engine) fn note_query(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        from: &Origin,
+        query: &Header,
+    ) {
         self.note_caller(cx, from, query);
         let is_missing = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
         if is_missing && cx.role == Role::Initializing && cx.peers.contains_key(&query.member) {
@@ -300,7 +323,7 @@ impl Admission {
     }
 
     /// Remembers who sends messages to a directory that might found a set.
-    pub(super) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
+    pub(in crate::engine) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
             let has_place = loss.callers.len() < cx.settings.limits.non_members
@@ -312,7 +335,7 @@ impl Admission {
     }
 
     /// The answers so far are about another configuration.
-    pub(super) fn forget_answers(&mut self, cx: &Context) {
+    pub(in crate::engine) fn forget_answers(&mut self, cx: &Context) {
         let number = cx.configuration.number;
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
@@ -327,14 +350,14 @@ impl Admission {
     }
 
     /// Keeps a Prepare until the directory may vote.
-    pub(super) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
+    pub(in crate::engine) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
         if let Some(loss) = &mut self.loss {
             loss.prepare = Some((*from, prepare));
         }
     }
 
     /// Returns the evidence when it first shows that nothing is missing. Until then it tells the operator why not.
-    pub(super) fn review(
+    pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,
         window: &LogWindow,
@@ -361,12 +384,12 @@ impl Admission {
     }
 
     /// When [`review`](Self::review) may come to another result without an input.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
         self.loss.as_ref()?.listens_at()
     }
 
     /// A promise of the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
-    pub(super) fn promise_to_restore(
+    pub(in crate::engine) fn promise_to_restore(
         &self,
         cx: &Context,
         out: &mut Emitter,
@@ -388,14 +411,14 @@ impl Admission {
     }
 
     /// Nothing is missing once the present end of the log is durable.
-    pub(super) const fn admit_when_durable(&mut self, cx: &Context) {
+    pub(in crate::engine) const fn admit_when_durable(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             loss.ends_at = Some(cx.log.last());
         }
     }
 
     /// Ends the loss if all that makes up for it is durable. Returns the Prepare that has waited for that, if any.
-    pub(super) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
+    pub(in crate::engine) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| cx.log.is_durable(seq)));
         ended?.prepare
     }
@@ -426,7 +449,7 @@ impl Admission {
         (loss.report_at, loss.reported) = (cx.now + REPORT_INTERVAL, Some(wait));
     }
 
-    pub(super) fn check_invariants(&self, cx: &Context) {
+    pub(in crate::engine) fn check_invariants(&self, cx: &Context) {
         assert!(
             !self.is_pending() || matches!(cx.role, Role::Inactive | Role::Initializing),
             "a directory that may lack something does not vote [HARD-395]"

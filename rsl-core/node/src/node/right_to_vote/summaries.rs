@@ -131,6 +131,7 @@ impl Summaries {
             (summary.incarnation, summary.generation) =
                 (identity.machine.announcement().incarnation, identity.generations.own());
             (summary.held, summary.statement) = (self.held, Some(identity.statement(&cx.core, &history)));
+            summary.ballot = Some(cx.core.reach().ballot);
             if identity.differs().is_none() {
                 summary.checksums = history.sample();
             }

@@ -1,23 +1,28 @@
 //! What has happened to a directory since this library has last started there, and which of our own files that outdates [V7-48].
 //!
 //! Until a set uses pipelining, a replica notes each higher ballot in its identity file before it logs that. So a log with a still
-//! higher ballot proves that another program has written it.
+//! higher ballot proves that another program has written it. The proof can be missing, so nothing but the progress file depends on it:
+//! where a legacy program may run, the identity is provisional, and the other facts are bound to a checkpoint.
 
 use std::fmt;
 use std::io;
 use std::path::Path;
 
-use super::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
-use super::directory::{Directory, Listing, read_promise};
-use super::disk::{Disk, OpenMode};
 use super::identity::{IdentityAtStart, read_record};
 use super::progress::{LastWriter, last_writer, vouch};
-use super::rewrite::is_made;
+use crate::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
+use crate::directory::{Directory, Listing, read_promise};
+use crate::disk::{Disk, OpenMode};
 use crate::format::{
     DirectoryRecord, FileName, LEGACY_GUARD_FILE, LogScanner, PROGRESS_FILE, PROMISE_FILE, Past, Progress,
-    Promise, Step, VOUCH_FILE, copy_mark,
+    Promise, Step, VOUCH_FILE, copy_mark, read_exact_at,
 };
+use crate::rewrite::is_made;
 use crate::types::{Ballot, Decree, SetClaim, SetProposal};
+use crate::wire::Checksum;
+
+/// How much of each end of a checkpoint its fingerprint covers.
+const FINGERPRINT_BYTES: usize = 4096;
 
 /// The names of a file and a directory that earlier releases keep in `Temp`.
 pub const SIGN_FILE: &str = "rsl.ours";
@@ -34,6 +39,8 @@ pub enum Takeover {
     Legacy,
     /// An operator has made this checkpoint, and no replica has started from it yet.
     MadeCheckpoint(Decree),
+    /// A legacy program may have run, and the newest checkpoint is not the one that the identity file was written for.
+    OtherCheckpoint,
 }
 
 impl fmt::Display for Takeover {
@@ -51,6 +58,10 @@ impl fmt::Display for Takeover {
                 "{} was made with SaveCheckpoint: the start takes it as the operator's word, and gives up any later decree that no \
                  running member has",
                 FileName::Checkpoint(*decree)
+            ),
+            Takeover::OtherCheckpoint => f.write_str(
+                "this library has no record of the newest checkpoint: the start begins the hash of the history there, and forgets what \
+                 it knew of the other members' directories",
             ),
         }
     }
@@ -85,17 +96,30 @@ impl Takeover {
             opened.and_then(|mut reader| reader.verify_rest()).is_ok()
         };
         found.extend(made.filter(|made| !is_continued(made) && is_whole(made)).map(Takeover::MadeCheckpoint));
+        let is_unbound = |record: DirectoryRecord| {
+            record.is_provisional
+                && record.checkpoint != checkpoint_fingerprint(disk, dir, listing.checkpoints.last().copied())
+        };
+        if !found.iter().any(|takeover| takeover.voids_progress())
+            && read_record(disk, dir).ok().flatten().is_some_and(is_unbound)
+        {
+            found.push(Takeover::OtherCheckpoint);
+        }
         Ok(found)
     }
 
     /// Whether the progress file is void.
     #[must_use]
     pub fn voids_progress(self) -> bool {
-        self != Takeover::EarlierRelease
+        matches!(self, Takeover::Legacy | Takeover::MadeCheckpoint(_))
     }
 
     fn correct(self, record: &mut DirectoryRecord) {
         record.members.clear();
+        record.is_provisional |= self == Takeover::Legacy;
+        if self == Takeover::OtherCheckpoint {
+            record.past.history.clear();
+        }
         if self.voids_progress() {
             // The ballot keeps the proof until the progress file is gone too.
             let highest_ballot = record.past.highest_ballot;
@@ -112,6 +136,28 @@ impl Takeover {
             record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
         }
     }
+}
+
+/// Tells a checkpoint from another one of the same decree, by its size and both its ends. They hold its next vote, and the checksum of
+/// its last block. 0 if there is none, or it cannot be read.
+#[must_use]
+pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree>) -> u64 {
+    let read = |decree| -> io::Result<u64> {
+        let file = disk.open(&dir.join(FileName::Checkpoint(decree).to_string()), OpenMode::Read)?;
+        let size = file.size()?;
+        let mut end =
+            vec![0; usize::try_from(size).map_or(FINGERPRINT_BYTES, |size| size.min(FINGERPRINT_BYTES))];
+        let mut sum = Checksum::new();
+        sum.update(&size.to_le_bytes());
+        for offset in [0, size - end.len() as u64] {
+            read_exact_at(&*file, offset, &mut end)?;
+            // In their own order, a block and its checksum would cancel each other out.
+            end.reverse();
+            sum.update(&end);
+        }
+        Ok(sum.value())
+    };
+    decree.and_then(|decree| read(decree).ok()).unwrap_or(0)
 }
 
 /// Whether the newest log has a higher ballot than this library can have written there. What cannot be read proves nothing.
@@ -166,10 +212,17 @@ impl Directory {
             // The start deals with a damaged file.
             if let Ok(Some(mut record)) = read_record(disk, dir) {
                 takeover.correct(&mut record);
+                if record.is_provisional && *takeover != Takeover::EarlierRelease {
+                    record.checkpoint = checkpoint_fingerprint(
+                        disk,
+                        dir,
+                        Listing::read(disk, dir)?.checkpoints.last().copied(),
+                    );
+                }
                 self.write_record(&record)?;
             }
             match takeover {
-                Takeover::EarlierRelease => {}
+                Takeover::EarlierRelease | Takeover::OtherCheckpoint => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
                 // In an empty directory it may only seed a wiped member, which has to ask the others as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}

@@ -1,6 +1,7 @@
 //! The identity file: what a data directory knows about itself, its history and the directories of the other members. Legacy
 //! directories do not have it.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,11 +12,12 @@ use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum, put_claim, read_claim};
 
 const MAGIC: &[u8; 8] = b"RSLIDENT";
-/// The layouts with an [`Identity`] alone, with a [`DirectoryRecord`], and with a [`Past`] too. Later ones may add fields before the
-/// checksum.
+/// The layouts with an [`Identity`] alone, with a [`DirectoryRecord`], with a [`Past`] too, and with the fields after that. Later ones
+/// may add fields before the checksum.
 const IDENTITY: u16 = 1;
 const RECORD: u16 = 2;
 const PAST: u16 = 3;
+const AFTER_PAST: u16 = 4;
 /// The size of the first layout, and the place of its directory id.
 const SIZE: usize = 215;
 const DIRECTORY: std::ops::Range<usize> = 10..26;
@@ -58,6 +60,9 @@ pub enum IdentityError {
     /// The file does not name a directory.
     #[error("it names no directory")]
     NoDirectory,
+    /// The file [breaks an invariant](DirectoryRecord::broken_invariant).
+    #[error("{0}")]
+    Invariant(&'static str),
 }
 
 impl Identity {
@@ -187,6 +192,15 @@ pub struct DirectoryRecord {
     pub has_non_voting: bool,
     /// What it has taken part in.
     pub past: Past,
+    /// For those of `members` that have said so: the ballot number of their newest entry when they reported their decree [V7-46].
+    pub ballots: BTreeMap<MemberId, u32>,
+    /// Until the directory has voted: the [sum](crate::wire::ListHash::sum) of its list, and the founders in that list that it has
+    /// [met](crate::wire::Supplement::met) [V7-54].
+    pub met: (u64, u64),
+    /// The identity is provisional: the set has had legacy members, which may run here again, and keep none of this up [V7-48].
+    pub is_provisional: bool,
+    /// If so: the fingerprint of the checkpoint for which `members` and the hashes of the history are true, or 0 without a checkpoint.
+    pub checkpoint: u64,
 }
 
 impl From<Identity> for DirectoryRecord {
@@ -200,6 +214,10 @@ impl From<Identity> for DirectoryRecord {
             differs_in: Subject::Requests,
             has_non_voting: false,
             past: Past::default(),
+            ballots: BTreeMap::new(),
+            met: (0, 0),
+            is_provisional: false,
+            checkpoint: 0,
         }
     }
 }
@@ -218,11 +236,17 @@ impl DirectoryRecord {
     }
 
     fn fields(&self) -> BytesMut {
-        let has_past = self.past != Past::default();
-        let mut out = self.identity.fields(if has_past { PAST } else { RECORD });
+        let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
+        let after_past = self.fields_after_past(members);
+        let has_past = self.past != Past::default() || !after_past.is_empty();
+        let layout = match (has_past, after_past.is_empty()) {
+            (false, _) => RECORD,
+            (true, true) => PAST,
+            (true, false) => AFTER_PAST,
+        };
+        let mut out = self.identity.fields(layout);
         let (first, last) = self.differs.unwrap_or_default();
         let forks = &self.forks[self.forks.len().saturating_sub(MAX_FORKS)..];
-        let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
         for number in [self.generation, first.0, last.0, forks.len() as u64, members.len() as u64] {
             out.put_u64_le(number);
         }
@@ -241,9 +265,23 @@ impl DirectoryRecord {
             out.put_u8(flags);
         }
         if has_past {
-            self.past.put(&mut out);
+            self.past.put(&mut out, after_past.len());
         }
+        out.put_slice(&after_past);
         out
+    }
+
+    /// Empty if they are all zero.
+    fn fields_after_past(&self, members: &[MemberRecord]) -> BytesMut {
+        let mut out = BytesMut::new();
+        for known in members {
+            out.put_u32_le(self.ballots.get(&known.member).copied().unwrap_or(0));
+        }
+        out.put_u64_le(self.met.0);
+        out.put_u64_le(self.met.1);
+        out.put_u8(self.is_provisional.into());
+        out.put_u64_le(self.checkpoint);
+        if out.iter().all(|byte| *byte == 0) { BytesMut::new() } else { out }
     }
 
     /// Decodes the file.
@@ -283,7 +321,19 @@ impl DirectoryRecord {
         if reader.remaining() > 0 {
             record.past = Past::read(&mut reader)?;
         }
-        Ok(record)
+        for known in &record.members {
+            if let Ok(ballot @ 1..) = reader.u32("ballot") {
+                record.ballots.insert(known.member, ballot);
+            }
+        }
+        record.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
+        record.is_provisional = match reader.u8("provisional") {
+            Ok(flag) => flag != 0,
+            // An earlier release has written the file, and has noted only which members were legacy ones at the end.
+            Err(_) => record.past.has_legacy_member(),
+        };
+        record.checkpoint = reader.u64("checkpoint").unwrap_or(0);
+        record.broken_invariant().map_or(Ok(record), |broken| Err(IdentityError::Invariant(broken)))
     }
 }
 

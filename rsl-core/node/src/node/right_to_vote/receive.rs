@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::generations::Held;
 use super::identity::view;
 use super::summaries::MAX_CHECKSUMS;
 use crate::engine::{Caller, ConnectionId, Consensus, Destination, Direction, Event, Origin};
@@ -78,6 +79,7 @@ impl Member {
         let is_adrift = identity.is_adrift(&cx.core);
         let machine = &mut identity.machine;
         machine.set_adrift(is_adrift);
+        machine.set_asking_list(now < identity.asks_list_until);
         let mut passed = machine.check(now, view(&cx.core), &from, &message, announcement);
         // A directory with a state on disk never changes its set, because its store would keep the state of the former set.
         if passed == Err(Refusal::OtherSet)
@@ -85,11 +87,30 @@ impl Member {
             && identity.may_leave_for(&from, &message)
             && !cx.state.stored.is_on()
         {
+            tracing::warn!(
+                "this directory has no history of its former set, and forgets what it knew of that"
+            );
             cx.marks.order(Mark::ForgetHistory);
             cx.events.push(Event::OtherSet);
             identity.leave_for(now, set, &cx.core, actions);
             *cx.state.service.repairs.lock() = Repairs::default();
             passed = identity.machine.check(now, view(&cx.core), &from, &message, announcement);
+        }
+        if passed == Err(Refusal::OtherSet)
+            && (kind, from.direction) == (Kind::Reminder, Direction::Outbound)
+            && let Some(set) = identity.machine.caller(&from, member).and_then(|caller| caller.settled)
+            && let Named::Reminder(_, reminder) = message.clone().into()
+            && identity.yields_to(set, &reminder)
+            && !cx.state.stored.is_on()
+        {
+            tracing::warn!(
+                "the set has chosen another identity while this directory ran the legacy library. Their histories agree, so the \
+                 replica takes that identity, and catches up before it votes"
+            );
+            cx.events.insert(0, Event::Outdated(Decree::ZERO));
+            identity.leave_for(now, set, &cx.core, actions);
+            *cx.state.set_identity.lock() = Some(set);
+            return;
         }
         let machine = &mut identity.machine;
         machine.take_alerts().iter().for_each(|alert| tracing::error!("{alert}"));
@@ -137,11 +158,14 @@ impl Member {
         let held = match &message {
             // The newest record does not count: a start drops a torn one.
             Message::VoteAccepted(ack) if cx.core.is_primary() && ack.ballot == cx.core.promised() => {
-                Some(ack.decree.previous().min(cx.core.passed()))
+                Some(Held {
+                    decree: ack.decree.previous().min(cx.core.passed()),
+                    ballot: cx.core.reach().ballot,
+                })
             }
-            _ => Announcement::fits(&message).then_some(Decree::ZERO),
+            _ => Announcement::fits(&message).then(Held::default),
         };
-        match self.check_past(cx, &arrival, held) {
+        match self.check_past(cx, &arrival, Some(&message), held) {
             Err(refusal) => self.refuse(cx, &arrival, &message, refusal, actions),
             Ok(()) => self.take_message(cx, now, &arrival, message, announcement, actions),
         }
@@ -203,7 +227,14 @@ impl Member {
         checksums: Vec<(Decree, u64)>,
     ) {
         let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
-        let Some(caller) = arrival.caller.filter(|_| has_sample && arrival.is_of_set) else { return };
+        // A refusal can be the first message of a connection, and is then attributed to the member's last process. Its true sender may
+        // be of another set, which has taken over the address.
+        let is_author =
+            |caller: &Caller| statement.is_none_or(|stated| stated.incarnation == caller.incarnation);
+        let Some(caller) = arrival.caller.filter(is_author).filter(|_| has_sample && arrival.is_of_set)
+        else {
+            return;
+        };
         let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
@@ -229,13 +260,14 @@ impl Member {
         }
     }
 
-    /// Checks the history and the directory of a sender that has passed the identity check. Remembers `held`, the decree that the sender
-    /// has reported as durable [V7-46].
+    /// Checks the history and the directory of a sender that has passed the identity check, and what its `message` for the engine shows
+    /// of its log. Remembers `held`, which the sender has reported [V7-46].
     fn check_past(
         &mut self,
         cx: &Context<impl Consensus>,
         arrival: &Arrival<'_>,
-        held: Option<Decree>,
+        message: Option<&Message>,
+        held: Option<Held>,
     ) -> Result<(), Refusal> {
         // A replica that has stopped for a difference refuses no other member.
         if cx.state.differs() {
@@ -251,7 +283,9 @@ impl Member {
         };
         if self.summaries.differences.of_process(caller.member, caller.incarnation).is_some() {
             return Err(Refusal::OtherHistory);
-        } else if generations.is_old(caller) {
+        } else if generations.is_old(caller)
+            || message.is_some_and(|message| generations.has_shrunk(caller, message))
+        {
             return Err(Refusal::OldDirectory);
         }
         if let Some(held) = held.filter(|_| caller.settled == identity.machine.settled()) {
@@ -303,21 +337,32 @@ impl Member {
         let (identity, Some(caller)) = (&self.identity, caller) else { return };
         let is_member = matches!(refusal, None | Some(Refusal::OtherHistory | Refusal::OldDirectory))
             && !cx.state.differs();
-        let lacks = caller.standing == Some(Standing::InDoubt) || identity.generations.is_old(&caller);
-        let demand = identity.generations.demand(&caller).filter(|_| is_member && lacks);
+        let lacks = caller.standing == Some(Standing::InDoubt)
+            || refusal == Some(Refusal::OldDirectory)
+            || identity.generations.is_old(&caller);
         let (history, mut reminder) = (cx.state.history.lock(), Reminder::default());
+        let has_demand = is_member && lacks && identity.generations.remind(&caller, &mut reminder);
         let mut statement = identity.statement(&cx.core, &history);
         let answer =
             arrival.statement.filter(|_| is_member).and_then(|theirs| history.answer(&theirs.history));
         statement.history = answer.filter(|answer| answer.len() > 1).unwrap_or(statement.history);
+        if refusal == Some(Refusal::OtherSet)
+            && identity.is_provisional()
+            && !cx.core.must_relearn()
+            && !cx.state.differs()
+        {
+            let continues = |theirs: &Statement| {
+                history.answer(&theirs.history).is_some() && !history.differs_from(&theirs.history)
+            };
+            reminder.continues_history = arrival.statement.map(continues);
+        }
         (reminder.incarnation, reminder.refusal, reminder.statement) =
             (caller.incarnation, refusal, Some(statement));
-        (reminder.generation, reminder.held) = demand.unwrap_or_default();
         let to = match arrival.from.direction {
             Direction::Outbound => Destination::Peer(caller.member),
             Direction::Inbound | Direction::Learn => Destination::Connection(arrival.from.connection),
         };
-        if refusal.is_some() || demand.is_some() {
+        if refusal.is_some() || has_demand {
             actions.push(Action::Send(to, Named::Reminder(identity.header(&cx.core), reminder).into()));
         }
     }
@@ -351,12 +396,13 @@ impl Member {
                         began_with: Decree(u64::MAX),
                     });
                 }
-                (caller.settled, held) = (*cx.state.set_identity.lock(), Some(summary.held));
+                caller.settled = *cx.state.set_identity.lock();
+                held = Some(Held { decree: summary.held, ballot: summary.ballot.unwrap_or(0) });
             }
         } else if let Named::Reminder(_, reminder) = &message {
             return self.take_reminder(cx, now, &arrival, reminder);
         }
-        match (self.check_past(cx, &arrival, held), message) {
+        match (self.check_past(cx, &arrival, None, held), message) {
             (Err(refusal), _) if self.refusals.told.insert(from.connection) => {
                 self.remind(cx, &arrival, Some(refusal), actions)
             }
@@ -396,12 +442,12 @@ impl Member {
         let is_apart = theirs <= cx.core.reached().1
             && (self.summaries.differences.of(member).is_some()
                 || reminder.statement.is_some_and(states_other));
-        if !is_apart && identity.generations.is_outdated_by(reminder) {
+        if !is_apart && identity.generations.is_outdated_by(reminder, cx.core.reach()) {
             // A replica that is already in doubt reports why it waits, so it needs no alert.
             if !cx.core.must_relearn() {
                 cx.reports.tell_outdated(now, member);
             }
-            cx.events.insert(0, Event::Outdated(reminder.held));
+            cx.events.insert(0, Event::Outdated(reminder.held_in_this_run.unwrap_or(reminder.held)));
         } else if let Some(refusal) = reminder.refusal.filter(|refusal| *refusal != Refusal::OldDirectory) {
             cx.reports.tell_refusal(now, member, refusal, theirs);
         }
@@ -432,6 +478,9 @@ impl Member {
         }
         match (&message, announcement) {
             _ if cx.state.differs() => return self.answer_only(cx, from, &message),
+            _ if identity.has_other_list_for(cx.core.reached().1.max(message.header().configuration)) => {
+                return self.answer_only(cx, from, &message);
+            }
             (Message::Join(join), Some(announcement)) => {
                 self.inviters.note(&cx.state, &from, join, announcement, &cx.settings.engine.limits)
             }

@@ -14,12 +14,15 @@ use crate::node::{Action, Environment, NodeSettings};
 use crate::shared::{History, NodeState};
 use crate::start::Started;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
-use crate::wire::{Announcement, Header, ListHash, Message, Statement};
+use crate::wire::{Announcement, Header, ListHash, Message, Reminder, Statement, Supplement};
 
 /// The progress of the other members is written at most this often. An older value is still a valid lower bound.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write that has failed.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// For so many election delays after its start, a directory without a set waits for its list before it follows another inviter.
+const LIST_DELAYS: u32 = 5;
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +46,8 @@ pub(crate) struct IdentityState {
     announced: (bool, Option<Decree>),
     /// The decree of the last checkpoint that the engine has ordered.
     saving: Option<Decree>,
+    /// With a provisional identity: the checkpoint for which a write of the file was ordered last [V7-48].
+    bound_to: Option<Decree>,
     /// The hashes that the source of a checkpoint has stated.
     pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
@@ -50,6 +55,8 @@ pub(crate) struct IdentityState {
     pub(crate) is_urgent: bool,
     /// The setting `found_with_pipelining`.
     founds_with_pipelining: bool,
+    /// Until then the listed members get time to name their set.
+    pub(crate) asks_list_until: Instant,
     /// The earliest time to write the progress of the other members, and the earliest time to retry a failed write.
     progress_at: Instant,
     retry_at: Instant,
@@ -89,10 +96,12 @@ impl IdentityState {
             configuration: recovered.voting_configuration.clone(),
             announced: (false, None),
             saving: None,
+            bound_to: None,
             copying: Vec::new(),
             writing: None,
             is_urgent: false,
             founds_with_pipelining: settings.found_with_pipelining,
+            asks_list_until: now + LIST_DELAYS * settings.engine.election_delay,
             progress_at: now + WRITE_INTERVAL,
             retry_at: now,
         }
@@ -112,8 +121,23 @@ impl IdentityState {
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
-    /// The reason for the operator why this directory, which has no identity, has not adopted the one that it has heard [V7-45].
+    /// Whether the replica has a list for this configuration that the directory has not voted with. It then takes no part in that
+    /// configuration, and uses the list only to find a later one [V7-54].
+    pub(crate) fn has_other_list_for(&self, configuration: u32) -> bool {
+        self.files.has_other_list && configuration <= 1
+    }
+
+    /// The reason for the operator why this directory waits for its list [V7-54], or has not adopted the identity that it has
+    /// heard [V7-45].
     pub(crate) fn awaited(&self, core: &impl Consensus) -> Option<String> {
+        if self.has_other_list_for(core.reached().1) {
+            return Some(
+                "this directory has voted with members that the given list lacks, or has with another right to vote. It waits for a \
+                 member that knows of a change of the members; if there was none, start it with its earlier list \
+                 (see docs/RECOVERY.md#the-lists-of-members-differ)"
+                    .to_owned(),
+            );
+        }
         let (member, _) = self.machine.doubts().filter(|_| core.role() != Role::Inactive)?;
         let has_other_list = core.waits_for() == Some(Wait::OtherMembers);
         (!has_other_list).then(|| {
@@ -150,6 +174,24 @@ impl IdentityState {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
 
+    /// Whether the set has had legacy members, and may have them again [V7-48].
+    pub(crate) const fn is_provisional(&self) -> bool {
+        self.record.is_provisional
+    }
+
+    /// Whether the directory gives up its provisional identity for this one. The members choose another identity when they are swapped
+    /// a second time, unless enough of them still have the first [V7-48].
+    pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder) -> bool {
+        let agrees = |stated: Statement| !self.history.lock().differs_from(&stated.history);
+        self.record.is_provisional
+            && self.writing.is_none()
+            && self.differs().is_none()
+            && reminder.incarnation == self.machine.announcement().incarnation
+            && reminder.continues_history == Some(true)
+            && reminder.statement.is_some_and(agrees)
+            && self.machine.is_outvoted_by(set)
+    }
+
     /// The directory forgets its set, and joins this one.
     pub(crate) fn leave_for(
         &mut self,
@@ -158,8 +200,9 @@ impl IdentityState {
         core: &impl Consensus,
         actions: &mut Vec<Action>,
     ) {
-        tracing::warn!("this directory has no history of its former set, and forgets what it knew of that");
+        let is_provisional = self.record.is_provisional;
         self.record = self.record.identity.into();
+        self.record.is_provisional = is_provisional;
         self.generations = Generations::new(&self.record, core);
         self.machine.leave();
         self.enter(core, &self.configuration.clone(), actions);
@@ -189,6 +232,28 @@ impl IdentityState {
         self.record.past.resumes_pipelining
     }
 
+    /// Records the founders that this directory has met, or that others have, until it has voted. A founder that has run may have
+    /// made a history while this one was cut off, and a wiped one has to be told so [V7-54].
+    pub(crate) fn note_founders(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) {
+        let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
+            let (heard, stated) = self.machine.founders_met();
+            let all = self.founders_met() | heard | stated;
+            if all == 0 { (0, 0) } else { (ListHash::of(&self.configuration.members).sum(), all) }
+        } else {
+            (0, 0)
+        };
+        if std::mem::replace(&mut self.record.met, met) != met {
+            self.generations.note_unwritten();
+            actions.push(self.announce(core));
+        }
+    }
+
+    /// The recorded founders, unless they are those of another list.
+    fn founders_met(&self) -> u64 {
+        let (list, met) = self.record.met;
+        if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
+    }
+
     /// Whether a directory in doubt may found a set, judged by its own past and by the statements of the listed members [V7-54].
     pub(crate) fn founding(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
@@ -200,12 +265,15 @@ impl IdentityState {
             actions.push(self.announce(core));
         }
         let past = &self.record.past;
+        let (heard, _) = self.machine.founders_met();
+        let misses_founder = self.founders_met() & !heard != 0;
         match stated {
             Founding::ListsDiffer => stated,
+            _ if self.has_other_list_for(self.configuration.number) => Founding::ListsDiffer,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
             // Another founder may have begun without seeing that history. If the log has entries, all members must answer anyway.
             Founding::Open | Founding::From(_)
-                if past.has_met_history && core.reached().0.ballot == Ballot::EMPTY =>
+                if (past.has_met_history || misses_founder) && core.reached().0.ballot == Ballot::EMPTY =>
             {
                 Founding::ByAll
             }
@@ -260,12 +328,25 @@ impl IdentityState {
     pub(crate) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
         is_due.then(|| self.remember_releases());
         let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
+        let has_own_list = !self.has_other_list_for(number);
         let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
         let has_founded = has_other_standing && is_sound && core.has_founded();
         has_founded.then(|| past.found(newest));
+        if let Some(other) =
+            self.files.history_beside.as_ref().filter(|_| has_founded && newest.decree == Decree::ZERO)
+        {
+            tracing::error!(
+                alert = true,
+                "an empty set begins, although {} has the history of another member id. If this replica's id has changed, as it does \
+                 with the host name of a container, stop it, and start it with its earlier id \
+                 (see docs/RECOVERY.md#an-empty-set-beside-a-history)",
+                other.display()
+            );
+        }
         // A wrong list of members is never recorded: the others refuse it, so the replica reaches none of these roles.
         let works = has_founded || matches!(core.role(), Role::Preparing | Role::Secondary | Role::Primary);
         let has_voted = is_sound
+            && has_own_list
             && number == self.configuration.number
             && past.note_vote(newest, &self.configuration, works);
         let ballot =
@@ -277,6 +358,11 @@ impl IdentityState {
         );
         let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
         (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
+        // Pipelining keeps a legacy program out of the directory for good.
+        let is_provisional = ballot.is_some() && (self.record.is_provisional || past.has_legacy_member());
+        if std::mem::replace(&mut self.record.is_provisional, is_provisional) != is_provisional {
+            self.generations.note_unwritten();
+        }
         let has_generation = self.generations.own() != self.record.generation;
 
         let now = (core.is_primary(), self.files.current_checkpoint());
@@ -284,9 +370,10 @@ impl IdentityState {
         let copy = checkpoint.filter(|decree| *decree > self.history.lock().last());
         copy.into_iter().for_each(|decree| *self.history.lock() = History::resume(decree, &self.copying));
         let is_stored = |decree| self.record.past.history.iter().any(|(at, _)| *at == decree);
+        let is_unbound = is_provisional && std::mem::replace(&mut self.bound_to, now.1) != now.1;
         if has_founded || has_other_past || has_generation || copy.is_some() {
             self.write_first();
-        } else if has_voted || checkpoint.is_some_and(|decree| !is_stored(decree)) {
+        } else if has_voted || is_unbound || checkpoint.is_some_and(|decree| !is_stored(decree)) {
             self.generations.note_unwritten();
         }
         if is_due || has_other_standing || has_voted || now != self.announced {
@@ -378,6 +465,9 @@ impl IdentityState {
         let statement = self.statement(core, &self.history.lock());
         self.machine.set_standing(self.generations.standing());
         self.machine.set_statement(statement);
+        let mut supplement = Supplement::default();
+        (supplement.began_with, supplement.met) = (self.generations.began_with(), self.founders_met());
+        self.machine.set_supplement(supplement);
         let greeting = Header { configuration: 1, ..self.header(core) };
         Action::Announce(Box::new((*self.machine.announcement(), Message::StatusQuery(greeting))))
     }

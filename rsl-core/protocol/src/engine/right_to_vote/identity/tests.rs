@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::*;
 use crate::engine::Prng;
 use crate::types::{Decree, DirectoryId, MemberSet, Node, Position, ProtocolVersion};
-use crate::wire::{Header, LogRange, StatusResponse};
+use crate::wire::{Header, Join, LogRange, StatusResponse};
 
 fn id(number: usize) -> MemberId {
     MemberId::from_number(number as u64)
@@ -245,11 +245,7 @@ impl Cluster {
         for other in old.into_iter().chain([joins]) {
             if other == joins {
                 // Every new member gets an invitation first, which contains what its sender knows.
-                let join = crate::wire::Join {
-                    header: header(member, number),
-                    learn_port: 1,
-                    log: LogRange::default(),
-                };
+                let join = Join { header: header(member, number), learn_port: 1, log: LogRange::default() };
                 let (now, from) = (self.now, origin(member as u64, Direction::Inbound, member));
                 let known =
                     (!self.replica(member).is_legacy).then(|| *self.replica(member).machine.announcement());
@@ -376,21 +372,19 @@ fn members_of_another_set_are_not_heard() {
     }
 }
 
-/// A replica that starts and finds another set at work is the one with the wrong directory. It accepts no
-/// messages, not even of members that it knows. A replica that already participates continues [V7-27].
+/// Two standby machines run another set for a drill. They outnumber the members that a voter has heard, and it counts those all the
+/// same [V7-27].
 #[test]
-fn a_replica_in_a_foreign_set_stays_out() {
-    let answer = answer(2, 1, Ballot::EMPTY, Role::Secondary);
-    let theirs = announcement(2, 9, settled(2));
-    for (view, stays_out) in [(STARTS, true), (FOLLOWS, false)] {
-        let mut own = machine(1, settled(1), &[1, 2, 3]);
-        assert!(!own.admits(Instant(0), view, &origin(7, Direction::Outbound, 2), &answer, Some(&theirs)));
-        let vote = Message::VoteAccepted(header(3, 1));
-        let admitted = own.admits(Instant(0), view, &origin(8, Direction::Outbound, 3), &vote, None);
-        assert_eq!(admitted, !stays_out);
-        let text = own.take_alerts()[0].to_string();
-        assert_eq!(text.contains("takes no part"), stays_out, "{text}");
+fn no_member_judges_itself_by_counting_strangers() {
+    let mut own = machine(1, settled(1), &[1, 2, 3, 4, 5]);
+    for (member, claim) in [(4, settled(2)), (5, settled(2)), (2, settled(1))] {
+        let (from, word) =
+            (origin(member as u64, Direction::Outbound, member), announcement(member, 9, claim));
+        let answer = answer(member, 1, Ballot::EMPTY, Role::Secondary);
+        assert_eq!(own.admits(Instant(0), STARTS, &from, &answer, Some(&word)), member == 2);
     }
+    assert!(own.is_known(id(2)) && !own.is_known(id(4)));
+    assert!(own.take_alerts().iter().all(|alert| matches!(alert, IdentityAlert::OtherSet { .. })));
 }
 
 /// A single address that leads to a member of another set does not exclude a replica that its own set knows,
@@ -492,4 +486,37 @@ fn many_strangers_silence_no_later_alert() {
     };
     assert_eq!((10..1000).map(|member| alerts(0, member)).sum::<usize>(), Limits::DEFAULT.non_members);
     assert_eq!([alerts(1, 2), alerts(59, 1000), alerts(60, 1000)], [1, 0, 1]);
+}
+
+/// Another set has the same ids at other ports, and still has this wiped member among its own [V7-45].
+#[test]
+fn an_invitation_does_not_overrule_a_list() {
+    let invites = |own: &mut SetIdentity, member: usize, connection: u64, port: u16| {
+        let join = Join { header: header(member, 2), learn_port: 1, log: LogRange::default() };
+        let (from, join) = (origin(connection, Direction::Inbound, member), Message::Join(join));
+        let mut word = announcement(member, connection, settled(2));
+        word.rsl_port = port;
+        own.admits(Instant(0), STARTS, &from, &join, Some(&word));
+        assert!(own.is_source(&from, &join) || own.step(Instant(0), STARTS).is_none());
+        own.is_source(&from, &join)
+    };
+    let wiped = |members: &[usize], is_asking| {
+        let mut own = machine(1, SetClaim::default(), members);
+        own.set_adrift(true);
+        own.set_asking_list(is_asking);
+        own
+    };
+    let mut own = wiped(&[1, 2, 3], true);
+    assert!(
+        !invites(&mut own, 2, 7, 4444) && !invites(&mut own, 3, 8, 5555) && !invites(&mut own, 9, 9, 6666)
+    );
+    assert!(invites(&mut wiped(&[1, 2, 3], true), 2, 7, port(2)), "a listed member");
+    assert!(invites(&mut wiped(&[], true), 2, 7, 4444), "no list");
+    assert!(invites(&mut wiped(&[1, 2, 3], false), 2, 7, 4444), "the list is silent");
+
+    // One answer is too few to take the identity from, and enough to refuse the other set.
+    let mut own = wiped(&[1, 2, 3], false);
+    let (from, answer) = (origin(5, Direction::Outbound, 3), answer(3, 1, Ballot::EMPTY, Role::Secondary));
+    own.admits(Instant(0), STARTS, &from, &answer, Some(&announcement(3, 5, settled(1))));
+    assert!(!own.is_source(&from, &answer) && !invites(&mut own, 2, 7, 4444));
 }

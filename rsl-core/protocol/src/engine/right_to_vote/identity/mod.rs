@@ -18,9 +18,9 @@ use agreement::{Agreement, Kind, Word};
 pub use strangers::{Caller, IdentityAlert};
 use strangers::{Expected, Strangers};
 
-use super::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink, Role};
+use crate::engine::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, Instant, MemberId, SetClaim, SetId};
-use crate::wire::{Announcement, ListHash, Message, Refusal, Standing, Statement};
+use crate::wire::{Announcement, ListHash, Message, Refusal, Standing, Statement, Supplement};
 
 /// The pause after a claim could not be stored.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
@@ -37,10 +37,6 @@ pub struct View {
 impl View {
     const fn leads(self) -> bool {
         matches!(self.role, Role::Primary)
-    }
-
-    const fn works(self) -> bool {
-        matches!(self.role, Role::Primary | Role::Secondary)
     }
 }
 
@@ -79,10 +75,10 @@ pub struct SetIdentity {
     ports: BTreeMap<MemberId, u16>,
     /// Their addresses in the configuration.
     addresses: BTreeMap<MemberId, Ipv4Addr>,
-    /// This replica has been primary or secondary in this run.
-    has_worked: bool,
     /// Nothing ties the directory to a set: it is empty, or has lost its identity. It takes none from one member alone.
     is_adrift: bool,
+    /// The listed members may not have had the time to answer yet.
+    is_asking_list: bool,
     /// A claim that has to be stored before the next step.
     unstored: Option<SetClaim>,
     /// The driver is storing a claim.
@@ -104,8 +100,8 @@ impl SetIdentity {
             configuration: 0,
             ports: BTreeMap::new(),
             addresses: BTreeMap::new(),
-            has_worked: false,
             is_adrift: false,
+            is_asking_list: false,
             unstored: None,
             storing: false,
             store_after: Instant::default(),
@@ -147,9 +143,19 @@ impl SetIdentity {
         self.announcement.statement = Some(statement);
     }
 
+    /// States this after the statement from here on.
+    pub const fn set_supplement(&mut self, supplement: Supplement) {
+        self.announcement.supplement = Some(supplement);
+    }
+
     /// Says whether the directory is empty or has lost its identity. It then waits for a [source](Self::is_source).
     pub const fn set_adrift(&mut self, yes: bool) {
         self.is_adrift = yes;
+    }
+
+    /// Says whether the listed members still get time to answer, before a replica that the list lacks may be a [source](Self::is_source).
+    pub const fn set_asking_list(&mut self, yes: bool) {
+        self.is_asking_list = yes;
     }
 
     /// Whether the directory must take nothing from a member with an identity yet.
@@ -175,8 +181,7 @@ impl SetIdentity {
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
-        let lists_me =
-            sender.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(self.member));
+        let lists_me = sender.lists(self.member);
         // A member that may not vote may be the first one that was restored, while the others continue with the old history.
         let is_sound = sender.settled.is_some() && sender.standing != Some(Standing::InDoubt);
         match message {
@@ -185,9 +190,24 @@ impl SetIdentity {
             {
                 is_sound && lists_me && (sender.is_founder || self.is_named_by_majority(sender.settled))
             }
-            Message::Join(join) => is_sound && lists_me && join.header.configuration > self.configuration,
+            Message::Join(join) => {
+                let is_later = join.header.configuration > self.configuration;
+                is_sound && lists_me && is_later && self.may_invite(from, sender)
+            }
             _ => false,
         }
+    }
+
+    /// An invitation does not overrule a list: another set may still have this member's id and address. An inviter that the list lacks
+    /// counts only when the listed members have had their say, and none of them has this member in another set.
+    fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
+        let listed = || self.ports.keys().map(|member| self.strangers.member(*member));
+        let objects = |known: &Caller| {
+            known.settled.is_some() && known.settled != inviter.settled && known.lists(self.member)
+        };
+        let has_asked = !self.is_asking_list || listed().all(|known| known.is_some());
+        (self.is_peer(inviter.member) && self.is_at_its_address(from, inviter.member, None))
+            || (has_asked && !listed().flatten().flatten().any(objects))
     }
 
     /// Whether most of the other voters answer with this identity at their addresses. Legacy members cannot have one, and the
@@ -202,6 +222,21 @@ impl SetIdentity {
                 && !known.contradicts(self.list())
         };
         2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
+    }
+
+    /// Whether a majority of all voters answers with this identity at their addresses. No two identities can have that at once, so
+    /// two members never take each other's [V7-48].
+    #[must_use]
+    pub fn is_outvoted_by(&self, set: SetId) -> bool {
+        let voters = self.ports.keys().filter(|member| self.agreement.votes(**member));
+        let names_it = |known: &&Caller| {
+            known.settled == Some(set)
+                && known.lists(self.member)
+                && !known.contradicts(self.list())
+                && self.strangers.has_reached(known.member, known.incarnation)
+        };
+        let naming = voters.clone().filter_map(|member| self.strangers.member(*member)?).filter(names_it);
+        2 * naming.count() > voters.count() + 1
     }
 
     /// What the listed members have stated, for a directory that might found a set with them [V7-54].
@@ -229,6 +264,23 @@ impl SetIdentity {
             .keys()
             .filter_map(|member| self.strangers.member(*member)?)
             .any(|known| known.voted_in > 0 || known.has_met_history)
+    }
+
+    /// The members that have been heard in this run, and those that the members with the same list have [met](Supplement::met).
+    #[must_use]
+    pub fn founders_met(&self) -> (u64, u64) {
+        let (mut heard, mut stated) = (0, 0);
+        for (index, member) in self.ports.keys().enumerate() {
+            let Some(known) = self.strangers.member(*member) else { continue };
+            let place = u32::try_from(index + usize::from(self.member < *member)).ok();
+            heard |= place.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0);
+            let supplement =
+                known.filter(|known| known.list == self.list()).and_then(|known| known.supplement);
+            stated |= supplement.map_or(0, |supplement| supplement.met);
+        }
+        // The others have met this replica too.
+        let own = u32::try_from(self.ports.range(..self.member).count()).ok();
+        (heard, stated & !own.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0))
     }
 
     fn list(&self) -> Option<(u32, ListHash)> {
@@ -274,7 +326,6 @@ impl SetIdentity {
     pub fn leave(&mut self) {
         self.announcement.claim = SetClaim::default();
         self.agreement = Agreement::new(self.member, self.announcement.claim, self.announcement.incarnation);
-        self.strangers.work();
     }
 
     /// The engine works in this configuration from here on.
@@ -341,10 +392,6 @@ impl SetIdentity {
         message: &Message,
         announcement: Option<&Announcement>,
     ) -> Result<(), Refusal> {
-        if view.works() && !self.has_worked {
-            self.has_worked = true;
-            self.strangers.work();
-        }
         let header = message.header();
         let (member, own) = (header.member, self.settled());
         // A numbered question names nobody, but its connection does.
@@ -358,13 +405,6 @@ impl SetIdentity {
         if Announcement::fits(message) {
             self.strangers.hear(from, member, announcement, address);
         }
-        if let Message::StatusResponse(response) = message
-            && !self.has_worked
-            && address.is_some()
-        {
-            let theirs = announcement.and_then(|announcement| announcement.claim.settled);
-            self.strangers.compare(now, member, own, theirs.filter(|_| matches!(response.state, 1 | 2)));
-        }
         // In another configuration the member may listen elsewhere.
         let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
         let address = address.filter(|_| stated.unwrap_or(number) == self.configuration);
@@ -372,12 +412,17 @@ impl SetIdentity {
             self.strangers.check(now, from, member, Expected { set: own, list: self.list(), address })?;
         }
         let is_member = || self.is_at_its_address(from, member, announcement);
+        let is_overruled = |inviter: &Caller| inviter.settled.is_some() && !self.may_invite(from, inviter);
         let kind = match message {
             Message::StatusQuery(_) if header.configuration == self.configuration && is_member() => {
                 Kind::Query
             }
             Message::StatusResponse(response) if header.configuration == self.configuration => {
                 Kind::Answer(response.max_ballot)
+            }
+            // Two such inviters with listed ids would otherwise pass for a majority of the list.
+            Message::Join(_) if self.is_adrift() && self.caller(from, member).is_some_and(is_overruled) => {
+                return Ok(());
             }
             Message::Join(_) => Kind::Invitation,
             _ => return Ok(()),

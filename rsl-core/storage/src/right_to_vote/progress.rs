@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::directory::Directory;
-use super::disk::{Disk, DiskFile, OpenMode, read_file};
+use crate::directory::Directory;
+use crate::disk::{Disk, DiskFile, OpenMode, read_file};
 use crate::format::{PROGRESS_FILE, Progress, VOUCH_FILE};
 
 /// The maximum size of a progress file. Later layouts may be longer.
@@ -46,7 +46,7 @@ impl Directory {
         self.remove_durably(VOUCH_FILE)
     }
 
-    pub(super) fn remove_durably(&self, name: &str) -> io::Result<()> {
+    pub(crate) fn remove_durably(&self, name: &str) -> io::Result<()> {
         match self.disk.remove(&self.path().join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| self.disk.sync_dir(self.path())),
@@ -66,7 +66,7 @@ pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     }
 }
 
-pub(super) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Progress> {
+pub(crate) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Progress> {
     let damaged = Progress::DAMAGED;
     match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Progress::default()),
@@ -76,7 +76,7 @@ pub(super) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Pro
 }
 
 /// Overwrites the progress file in place, and returns it.
-pub(super) fn write_progress(
+pub(crate) fn write_progress(
     disk: &dyn Disk,
     directory: &Path,
     progress: &Progress,
@@ -96,7 +96,7 @@ fn checksum_in(file: &[u8]) -> &[u8] {
 
 /// Which release has written the progress file last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LastWriter {
+pub(crate) enum LastWriter {
     /// One that keeps no generations [V7-46].
     Early,
     /// One that notes its highest ballot in the identity file [V7-48].
@@ -106,7 +106,7 @@ pub(super) enum LastWriter {
 }
 
 /// Each of those two changes has added a copy of the checksum to the file, and the releases before it leave that copy as it is.
-pub(super) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
+pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
     let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
             Vec::new()

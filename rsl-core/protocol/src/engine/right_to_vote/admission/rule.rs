@@ -28,7 +28,8 @@ pub enum Founding {
     /// Nobody has stated a history.
     #[default]
     Open,
-    /// Nobody states one now, but a member once did. So its silence must not count as consent.
+    /// Nobody states one now, but a member once did, or a silent founder is known to have been started. So silence must not count as
+    /// consent.
     ByAll,
     /// Nobody states a history, and this member's directory was made the beginning of a new set.
     From(MemberId),

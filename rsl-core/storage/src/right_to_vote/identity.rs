@@ -9,19 +9,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::directory::Directory;
-use super::disk::{Disk, OpenMode, read_file};
-use super::guard::LegacyBarrier;
-use super::repairs::read_repairs;
-use super::rewrite::publish;
+use crate::directory::Directory;
+use crate::disk::{Disk, OpenMode, read_file};
 use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, IdentityError, Lineage, Repair};
+use crate::guard::LegacyBarrier;
+use crate::repairs::read_repairs;
+use crate::rewrite::publish;
 use crate::types::{Node, SetClaim, SetId};
 use crate::wire::checksum;
 
 /// The maximum size of an identity file. Later layouts may be longer than the current one.
 const MAX_IDENTITY_FILE: usize = 4096;
 /// The name under which a tool writes the file.
-pub(super) const SCRATCH: &str = "identity.tmp";
+pub(crate) const SCRATCH: &str = "identity.tmp";
 
 impl Directory {
     /// Replaces the identity file atomically: after a crash the file is the old or the new one.
@@ -36,7 +36,11 @@ impl Directory {
     ///
     /// # Errors
     /// The same.
+    ///
+    /// # Panics
+    /// If the record [breaks an invariant](DirectoryRecord::broken_invariant).
     pub fn write_record(&self, record: &DirectoryRecord) -> io::Result<()> {
+        assert_eq!(record.broken_invariant(), None, "the identity file keeps its invariants");
         let write = || self.replace(IDENTITY_FILE, &record.encode());
         if LegacyBarrier::in_record(record).is_some() {
             return self.guarded(write);
@@ -103,7 +107,7 @@ pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
 }
 
 /// Gives a directory that no replica uses the identity of a new set. It needs no lock and no `Temp`.
-pub(super) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Lineage) -> io::Result<()> {
+pub(crate) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Lineage) -> io::Result<()> {
     let scratch = directory.join(SCRATCH);
     match disk.remove(&scratch) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -116,7 +120,7 @@ pub(super) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Li
 }
 
 /// A checksum of `bytes`, and of the ids of the members in any order.
-pub(super) fn checksum_of_ids(bytes: &[u8], members: &[Node]) -> u64 {
+pub(crate) fn checksum_of_ids(bytes: &[u8], members: &[Node]) -> u64 {
     let ids: BTreeSet<&[u8]> = members.iter().map(|node| node.id.as_bytes()).collect();
     checksum(&ids.into_iter().chain([bytes]).collect::<Vec<_>>().join(&0))
 }
@@ -158,7 +162,7 @@ impl IdentityAtStart {
     /// Examines the identity file of a directory without changing anything.
     #[must_use]
     pub fn read(disk: &dyn Disk, directory: &Path) -> IdentityAtStart {
-        match read_identity(disk, directory) {
+        match read_record(disk, directory).map(|record| record.map(|record| record.identity)) {
             Ok(None) => {
                 let lineage = read_lineage(disk, directory).ok().flatten();
                 lineage.map_or(IdentityAtStart::Absent, |lineage| IdentityAtStart::NewSet(lineage.set))

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin};
 use crate::types::{DirectoryId, Instant, MemberId, SetId};
-use crate::wire::{Announcement, ListHash, Refusal, Standing};
+use crate::wire::{Announcement, ListHash, Refusal, Standing, Supplement};
 
 /// The shortest time between two alerts about the same replica.
 const ALERT_PAUSE: Duration = Duration::from_secs(60);
@@ -28,8 +28,8 @@ pub enum IdentityAlert {
         /// The identity of this replica's set.
         own: SetId,
     },
-    /// This replica's directory belongs to another set than the directories of its peers. It does not
-    /// participate.
+    /// This replica's directory belongs to another set than the directories of its peers. It is never raised: a replica cannot tell
+    /// that from peers that run another set, so it reports [`OtherSet`](Self::OtherSet).
     Outsider {
         /// A member that participates.
         member: MemberId,
@@ -63,7 +63,8 @@ impl fmt::Display for IdentityAlert {
             IdentityAlert::OtherSet { member, address, theirs, own } => write!(
                 f,
                 "member {member} at {address} runs on the directory of another replica set: its messages are dropped. Its \
-                 set is {theirs}, and this replica's set is {own}. Stop that member and start it on its own directory \
+                 set is {theirs}, and this replica's set is {own}. If the set is being restored, continue with the other \
+                 members. Otherwise stop whichever of the two has the wrong directory, and keep that directory \
                  (see docs/RECOVERY.md#a-member-of-another-set)"
             ),
             IdentityAlert::Outsider { member, theirs, own } => write!(
@@ -103,6 +104,8 @@ pub struct Caller {
     pub directory: DirectoryId,
     /// Whether that may vote. Early releases do not say.
     pub standing: Option<Standing>,
+    /// What releases before 1.2.0 do not state.
+    pub supplement: Option<Supplement>,
     pub(super) features: u64,
     /// Where it says that it listens.
     pub(super) port: u16,
@@ -125,6 +128,7 @@ impl Caller {
             settled: word.claim.settled,
             directory: word.directory,
             standing: word.standing,
+            supplement: word.supplement,
             features: word.features,
             port: word.rsl_port,
             ip: word.ip,
@@ -137,6 +141,11 @@ impl Caller {
 
     fn identity(&self) -> Option<(MemberId, SetId)> {
         Some((self.member, self.settled?))
+    }
+
+    /// Whether its list has this member, or it states none.
+    pub(super) fn lists(&self, member: MemberId) -> bool {
+        self.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(member))
     }
 
     /// Whether it has stated other members for the same configuration. Versions 1 and 2 state no members.
@@ -170,8 +179,6 @@ pub(super) struct Strangers {
     members: BTreeMap<MemberId, Option<Caller>>,
     /// The process that answers at the configured address of each member.
     reached: BTreeMap<MemberId, u64>,
-    /// The members of another set that already participated when this replica did not yet.
-    workers: BTreeMap<MemberId, SetId>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
     /// When the last alert of each kind about each replica appeared, while that delays the next one.
@@ -183,7 +190,6 @@ impl Strangers {
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
         self.reached.retain(|member, _| peers.contains(member));
-        self.workers.retain(|member, _| peers.contains(member));
         self.peers = peers;
     }
 
@@ -258,40 +264,6 @@ impl Strangers {
         self.members.get(&member).map(Option::as_ref)
     }
 
-    /// This replica participates, so it belongs to the set.
-    pub(super) fn work(&mut self) {
-        self.workers.clear();
-    }
-
-    /// Whether this replica is the one in the wrong set: more participating members belong to another set than
-    /// members are known in its own. A single address that leads to another set by mistake is not enough.
-    fn is_outsider(&self, own: Option<SetId>) -> bool {
-        // A directory from before a change of the members is called by friends that it does not list.
-        let callers = || self.members.values().chain(self.connections.values()).flatten();
-        let friends =
-            || callers().filter(|known| own.is_some() && known.settled == own).map(|known| known.member);
-        !self.workers.is_empty() && self.workers.len() > friends().collect::<BTreeSet<_>>().len()
-    }
-
-    /// Compares the sets when a participating member answers and this replica does not participate yet. If they
-    /// differ, this replica may be the one in the wrong set.
-    pub(super) fn compare(
-        &mut self,
-        now: Instant,
-        member: MemberId,
-        own: Option<SetId>,
-        theirs: Option<SetId>,
-    ) {
-        let Some((own, theirs)) = own.zip(theirs).filter(|(own, theirs)| own != theirs) else {
-            self.workers.remove(&member);
-            return;
-        };
-        self.workers.insert(member, theirs);
-        if self.is_outsider(Some(own)) {
-            self.alert(now, member, IdentityAlert::Outsider { member, theirs, own });
-        }
-    }
-
     /// Why the engine may not get a message of `member`.
     pub(super) fn check(
         &mut self,
@@ -300,9 +272,6 @@ impl Strangers {
         member: MemberId,
         expected: Expected,
     ) -> Result<(), Refusal> {
-        if self.is_outsider(expected.set) {
-            return Err(Refusal::OtherSet);
-        }
         let Some(known) = self.caller(from, member) else { return Ok(()) };
         let (address, listens) = (from.address, SocketAddrV4::new(*from.address.ip(), known.port));
         let (refusal, alert) = match (expected.set.zip(known.settled), expected.address) {
@@ -330,7 +299,7 @@ impl Strangers {
     /// Whether nothing indicates that the member belongs to another set.
     pub(super) fn is_known(&self, member: MemberId, own: Option<SetId>) -> bool {
         let settled = self.members.get(&member).copied().flatten().and_then(|known| known.settled);
-        !self.is_outsider(own) && (own.is_none() || settled.is_none() || settled == own)
+        own.is_none() || settled.is_none() || settled == own
     }
 
     fn alert(&mut self, now: Instant, member: MemberId, alert: IdentityAlert) {

@@ -1,0 +1,372 @@
+//! What the members remember of each other's directories [V7-46].
+//!
+//! A directory cannot tell that it is outdated: that its member has since voted from another directory, or that it is an old copy. The
+//! other members can. Each directory takes a higher generation when it gets the right to vote, and reports how far its log reaches. The
+//! others refuse a member that returns with a lower generation or with less in its log, and tell it why. It then catches up before it
+//! votes. A machine that is put back together with its memory does not start again, so its messages are compared with its reports too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::engine::{Caller, Consensus};
+use crate::format::{DirectoryRecord, MemberRecord};
+use crate::types::{Decree, DirectoryId, MemberId};
+use crate::wire::{Kind, Message, Reach, Reminder, Standing};
+
+/// An upper bound for generations, above any real decree. It keeps a peer's value from overflowing the next generation.
+const MAX_GENERATION: u64 = 1 << 62;
+
+/// What a member has reported of its log: a committed decree that is durable there, and the [rank](Reach::rank) of the ballot of its
+/// newest entry at that time, or 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Held {
+    pub(crate) decree: Decree,
+    pub(crate) ballot: u64,
+}
+
+/// What a member's directory must have at least.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Demand {
+    generation: u64,
+    held: Held,
+}
+
+impl Demand {
+    fn is_met_by(self, generation: u64, reach: Reach) -> bool {
+        generation > self.generation
+            || (generation == self.generation && reach.holds(self.held.decree, self.held.ballot))
+    }
+}
+
+/// The last report of another member, and the process that has made it.
+#[derive(Clone, Copy, Debug)]
+struct Known {
+    demand: Demand,
+    incarnation: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Generations {
+    /// This directory's generation, and the highest one that another member remembers of this member.
+    own: u64,
+    remembered: Option<u64>,
+    /// The highest demand that has shown this directory to be old.
+    unmet: Option<Demand>,
+    /// How far the directory knew its log to reach at the start. Everything once it has lost or regained the right to vote.
+    began_with: Reach,
+    is_in_doubt: bool,
+    /// The other members of the configuration, and what is known of them.
+    peers: BTreeSet<MemberId>,
+    members: BTreeMap<MemberId, Known>,
+    /// For each member, the directory that has had its remembered generation in this run.
+    directories: BTreeMap<MemberId, DirectoryId>,
+    /// What still has to be written to the identity file: a new generation, or only the progress of a member.
+    has_new_generation: bool,
+    has_progress: bool,
+}
+
+impl Generations {
+    pub(crate) fn new(record: &DirectoryRecord, core: &impl Consensus) -> Generations {
+        let known = |stored: &MemberRecord| {
+            let ballot = record.ballots.get(&stored.member).map_or(0, |number| u64::from(*number) << 32);
+            let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
+            (stored.member, Known { demand, incarnation: stored.incarnation })
+        };
+        // What the directory knows to be missing is no sign that it is old.
+        let (reach, missing) = (core.reach(), core.has_held());
+        Generations {
+            own: record.generation,
+            remembered: None,
+            unmet: None,
+            began_with: Reach {
+                committed: reach.committed.max(missing),
+                newest: reach.newest.max(missing),
+                ..reach
+            },
+            is_in_doubt: core.must_relearn(),
+            peers: BTreeSet::new(),
+            members: record.members.iter().map(known).collect(),
+            directories: BTreeMap::new(),
+            has_new_generation: false,
+            has_progress: false,
+        }
+    }
+
+    pub(crate) const fn own(&self) -> u64 {
+        self.own
+    }
+
+    pub(crate) const fn standing(&self) -> Standing {
+        if self.is_in_doubt {
+            Standing::InDoubt
+        } else {
+            Standing::Sound { generation: self.own, began_with: self.began_with.newest }
+        }
+    }
+
+    /// For the announcement. A directory in doubt will have made up for everything when the others next count it.
+    pub(crate) const fn began_with(&self) -> Reach {
+        if self.is_in_doubt { Reach::ALL } else { self.began_with }
+    }
+
+    /// Updates the standing when the engine loses or regains the right to vote. Returns whether the standing has changed.
+    pub(crate) fn follow(&mut self, core: &impl Consensus) -> bool {
+        if core.must_relearn() == self.is_in_doubt {
+            return false;
+        }
+        (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Reach::ALL);
+        // The newest decree exceeds any earlier generation that no member has reported. A founder has no earlier generation to exceed.
+        if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
+            self.own =
+                self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(MAX_GENERATION) + 1;
+        }
+        true
+    }
+
+    /// Records what another member remembers of this member. Returns whether that reveals a loss that this directory did not know of.
+    /// `reach` is how far the log reaches now.
+    pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder, reach: Reach) -> bool {
+        let (decree, reach) = match reminder.held_in_this_run {
+            Some(held) => (held, reach),
+            None => (reminder.held, self.began_with),
+        };
+        let held = Held { decree, ballot: reminder.ballot.unwrap_or(0) };
+        let demand = Demand { generation: reminder.generation, held };
+        self.remembered = self.remembered.max(Some(demand.generation));
+        let is_news = !demand.is_met_by(self.own, reach) && self.unmet < Some(demand);
+        if is_news {
+            self.unmet = Some(demand);
+        }
+        is_news
+    }
+
+    pub(crate) fn enter(&mut self, peers: BTreeSet<MemberId>) {
+        self.members.retain(|member, _| peers.contains(member));
+        self.directories.retain(|member, _| peers.contains(member));
+        self.peers = peers;
+    }
+
+    /// What the caller's directory must have at least. A second directory of the same member needs the next generation, unless the first
+    /// has generation 0: that is a founder, which may only have lost its identity file.
+    fn demand(&self, caller: &Caller) -> Option<Demand> {
+        let Demand { generation, held } = self.members.get(&caller.member)?.demand;
+        let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
+        Some(Demand { generation: generation + u64::from(is_second && generation > 0), held })
+    }
+
+    /// Whether the last report of the caller's member comes from the caller's own process.
+    fn has_reported(&self, caller: &Caller) -> bool {
+        self.members.get(&caller.member).is_some_and(|known| known.incarnation == caller.incarnation)
+    }
+
+    /// Whether the caller has started with a lower generation, or with less in its log, than is remembered of its member.
+    pub(crate) fn is_old(&self, caller: &Caller) -> bool {
+        let Some(Standing::Sound { generation, began_with }) = caller.standing else { return false };
+        // Of an earlier release only the length of the log is known.
+        let by_length = Reach { committed: began_with, newest: began_with, ballot: 0 };
+        let reach = caller.supplement.map_or(by_length, |supplement| supplement.began_with);
+        !self.has_reported(caller)
+            && self.demand(caller).is_some_and(|demand| !demand.is_met_by(generation, reach))
+    }
+
+    /// Whether this message shows less in the caller's log than the same process has reported. The message may merely be late, so only
+    /// the caller can tell whether it is old. Either way, the message must not count.
+    pub(crate) fn has_shrunk(&self, caller: &Caller, message: &Message) -> bool {
+        let (decree, linked_ballot) = match (message, message.kind()) {
+            (Message::Vote(vote), _) => (vote.decree(), vote.is_linked().then(|| vote.ballot().id)),
+            (Message::PrepareAccepted(promise), _) => {
+                (promise.vote.decree(), promise.vote.is_linked().then(|| promise.vote.ballot().id))
+            }
+            (_, Kind::Prepare | Kind::StatusResponse | Kind::InquiryResponse) => {
+                (message.header().decree, message.header().linked_ballot().map(|(number, _)| number))
+            }
+            _ => return false,
+        };
+        let Some(Standing::Sound { generation, .. }) = caller.standing else { return false };
+        // Only linked votes are sure to have no lower ballot than those before them.
+        let ballot = linked_ballot.map_or(u64::MAX, |number| u64::from(number) << 32 | u64::from(u32::MAX));
+        let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
+        // A late announcement may have brought back an earlier generation of this process.
+        let is_less = |demand: Demand| !demand.is_met_by(generation.max(demand.generation), reach);
+        self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
+    }
+
+    /// Adds what is remembered of the caller's member to a reminder. Returns whether there is something.
+    pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
+        let Some(Demand { generation, held }) = self.demand(caller) else { return false };
+        (reminder.generation, reminder.ballot) = (generation, Some(held.ballot));
+        if self.has_reported(caller) && caller.standing != Some(Standing::InDoubt) {
+            reminder.held_in_this_run = Some(held.decree);
+        } else {
+            reminder.held = held.decree;
+        }
+        true
+    }
+
+    /// Records the caller's generation, and what its log holds. The caller must have passed the check at its member's address: a copy
+    /// of the directory that runs elsewhere must not raise these values.
+    pub(crate) fn remember(&mut self, caller: &Caller, held: Held) {
+        let Some(Standing::Sound { generation, .. }) = caller.standing else { return };
+        let Caller { member, incarnation, .. } = *caller;
+        let (demand, known) =
+            (Demand { generation, held }, self.members.get(&member).map(|known| known.demand));
+        if !self.peers.contains(&member) || generation > MAX_GENERATION {
+            return;
+        }
+        self.directories.insert(member, caller.directory);
+        if known < Some(demand) {
+            self.has_new_generation |= generation > known.map_or(0, |known| known.generation);
+            self.has_progress |= held.decree > Decree::ZERO;
+            self.members.insert(member, Known { demand, incarnation });
+        }
+    }
+
+    /// Forgets a member that runs the legacy library or an early release, because those do not maintain the generation.
+    pub(crate) fn forget(&mut self, member: MemberId) {
+        self.has_new_generation |= self.members.remove(&member).is_some();
+    }
+
+    /// Whether the identity file lacks a new generation or, with `counts_progress`, the progress of a member.
+    pub(crate) const fn is_unwritten(&self, counts_progress: bool) -> bool {
+        self.has_new_generation || (self.has_progress && counts_progress)
+    }
+
+    pub(crate) const fn note_unwritten(&mut self) {
+        self.has_new_generation = true;
+    }
+
+    pub(crate) fn write_into(&mut self, record: &mut DirectoryRecord) {
+        record.generation = self.own;
+        (record.members, record.ballots) = Default::default();
+        for (&member, &Known { demand: Demand { generation, held }, incarnation }) in &self.members {
+            if (generation, held.decree) > (0, Decree::ZERO) {
+                record.members.push(MemberRecord { member, generation, held: held.decree, incarnation });
+                record.ballots.insert(member, u32::try_from(held.ballot >> 32).unwrap_or(0));
+            }
+        }
+        (self.has_new_generation, self.has_progress) = (false, false);
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::types::{Ballot, ProtocolVersion};
+    use crate::wire::{Announcement, Header, Prepare, PrimaryCookie, Supplement};
+
+    fn member() -> MemberId {
+        "2".parse().unwrap()
+    }
+
+    fn reach(committed: u64, newest: u64, ballot: u64) -> Reach {
+        Reach { committed: Decree(committed), newest: Decree(newest), ballot: ballot << 32 }
+    }
+
+    fn held(decree: u64, ballot: u64) -> Held {
+        Held { decree: Decree(decree), ballot: ballot << 32 }
+    }
+
+    /// A directory of generation 5 whose log reached decree 100 at its start, uncommitted after 10, under ballot 3.
+    fn generations(is_in_doubt: bool) -> Generations {
+        Generations {
+            own: 5,
+            remembered: None,
+            unmet: None,
+            began_with: reach(10, 100, 3),
+            is_in_doubt,
+            peers: [member()].into(),
+            members: BTreeMap::new(),
+            directories: BTreeMap::new(),
+            has_new_generation: false,
+            has_progress: false,
+        }
+    }
+
+    fn process(incarnation: u64, directory: u8, generation: u64) -> Caller {
+        let directory = DirectoryId::from_bytes([directory; 16]).unwrap();
+        let mut word = Announcement::new(incarnation, directory, Ipv4Addr::LOCALHOST, 1, 2);
+        word.standing = Some(Standing::Sound { generation, began_with: Decree(1) });
+        Caller::of(member(), &word)
+    }
+
+    /// A second process of generation 5.
+    fn restarted(began_with: Reach) -> Caller {
+        let (mut caller, mut supplement) = (process(2, 1, 5), Supplement::default());
+        supplement.began_with = began_with;
+        caller.standing = Some(Standing::Sound { generation: 5, began_with: began_with.newest });
+        caller.supplement = Some(supplement);
+        caller
+    }
+
+    fn reminder_for(witness: &Generations, caller: &Caller) -> Reminder {
+        let mut reminder = Reminder::default();
+        assert!(witness.remind(caller, &mut reminder));
+        reminder
+    }
+
+    /// [V7-46]
+    #[test]
+    fn a_lower_generation_is_old_and_so_is_a_second_directory_of_the_same() {
+        let mut own = generations(false);
+        own.remember(&process(1, 1, 7), held(1, 0));
+        let is_old =
+            [(1, 6), (1, 7), (2, 7), (2, 8)].map(|(id, generation)| own.is_old(&process(2, id, generation)));
+        assert_eq!(is_old, [true, false, true, false]);
+        own.remember(&process(1, 1, 7), held(2, 0));
+        assert!(own.is_old(&process(2, 1, 7)) && !own.is_old(&process(1, 1, 7)));
+    }
+
+    /// The witness and the member itself come to the same result [V7-46].
+    #[test]
+    fn a_long_tail_under_an_earlier_ballot_is_old() {
+        let mut witness = generations(false);
+        witness.remember(&process(1, 1, 5), held(20, 4));
+        for (began_with, is_old) in [
+            (reach(10, 100, 3), true),
+            (reach(10, 19, 4), true),
+            // A restart may find less committed than the process knew, and a new configuration begins without a ballot.
+            (reach(10, 21, 4), false),
+            (reach(20, 21, 0), false),
+        ] {
+            let (caller, mut own) = (restarted(began_with), Generations { began_with, ..generations(false) });
+            assert_eq!(witness.is_old(&caller), is_old, "{began_with:?}");
+            assert_eq!(own.is_outdated_by(&reminder_for(&witness, &caller), Reach::ALL), is_old);
+        }
+    }
+
+    /// A late message looks the same to the witness, and must not put its sender in doubt [V7-46].
+    #[test]
+    fn a_process_whose_log_has_shrunk_is_old() {
+        let (mut witness, caller) = (generations(false), process(1, 1, 5));
+        witness.remember(&caller, held(200, 4));
+        let prepare = |decree, linked| {
+            let header =
+                Header::new(ProtocolVersion::V6, member(), Decree(decree), 1, Ballot::new(9, member()));
+            let header = header.with_linked_ballot(linked, Some(0));
+            Message::Prepare(Prepare { header, cookie: PrimaryCookie::new() })
+        };
+        let has_shrunk = [(199, 4), (300, 3), (200, 4)]
+            .map(|(at, linked)| witness.has_shrunk(&caller, &prepare(at, linked)));
+        assert_eq!(has_shrunk, [true, true, false]);
+        let reminder = reminder_for(&witness, &caller);
+        assert_eq!(reminder.held, Decree::ZERO, "an earlier release would compare that with its start");
+        assert!(!generations(false).is_outdated_by(&reminder, reach(200, 201, 4)));
+        assert!(generations(false).is_outdated_by(&reminder, reach(150, 151, 4)));
+    }
+
+    /// An old directory may be damaged too. Repairing the damage is not enough then [V7-46].
+    #[test]
+    fn a_reminder_counts_once_and_also_in_doubt() {
+        for is_in_doubt in [false, true] {
+            for (generation, held, is_outdated) in
+                [(5, 100, false), (4, 900, false), (5, 101, true), (6, 0, true)]
+            {
+                let (mut own, mut reminder) = (generations(is_in_doubt), Reminder::default());
+                (reminder.generation, reminder.held) = (generation, Decree(held));
+                assert_eq!(own.is_outdated_by(&reminder, Reach::ALL), is_outdated);
+                assert!(!own.is_outdated_by(&reminder, Reach::ALL));
+            }
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! What a start decides about the right to vote: whose directory this is, and whether the given list is its own [V7-25] [V7-54].
+
+use std::io;
+use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
+
+use crate::engine::Recovered;
+use crate::format::{
+    CheckpointHeader, DirectoryRecord, FileName, IDENTITY_FILE, Identity, Past, Progress, copy_mark,
+};
+use crate::start::{OtherMember, Start, StartError, random_bytes};
+use crate::storage::{
+    CheckpointReader, Directory, DirectoryError, IdentityAtStart, Listing, checkpoint_fingerprint,
+    read_lineage, read_record,
+};
+use crate::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet};
+use crate::wire::ListHash;
+
+/// The most directories beside its own that a start examines. A process with many sets may keep all of them in one place.
+const MAX_NEIGHBOURS: usize = 64;
+
+/// Corrects the small files that are outdated because another program or an operator has changed the directory.
+pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
+    let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
+    if !start.has_identity {
+        return Ok(());
+    }
+    directory.take_over().map_err(failed)?.iter().for_each(|takeover| tracing::warn!("{takeover}"));
+    Ok(())
+}
+
+/// Checks the identity file, or creates the first one. If the file is damaged, the directory gets a new id, and later takes the set's
+/// identity from a majority of the members [V7-45].
+///
+/// # Errors
+/// When the directory belongs to a member that is not in the given list, or cannot be examined.
+pub(crate) fn open_identity(
+    start: &Start<'_>,
+    directory: &Directory,
+    found: IdentityAtStart,
+    random: &mut dyn FnMut() -> u64,
+) -> Result<DirectoryRecord, StartError> {
+    let (node, path) = (start.node, directory.path().join(IDENTITY_FILE));
+    let (disk, failed) = (&**directory.disk(), |source| DirectoryError::Io { path: path.clone(), source });
+    let (mut lineage, is_lost) = (None, matches!(found, IdentityAtStart::Damaged(_)));
+    let known = match found {
+        IdentityAtStart::Absent => None,
+        IdentityAtStart::NewSet(_) => {
+            lineage = read_lineage(disk, directory.path()).map_err(failed)?;
+            None
+        }
+        IdentityAtStart::Kept(_) => read_record(disk, directory.path()).map_err(failed)?,
+        damaged @ IdentityAtStart::Damaged(_) => {
+            tracing::warn!(path = %path.display(), "{damaged}");
+            None
+        }
+        unreadable => return Err(failed(io::Error::other(unreadable.to_string())).into()),
+    };
+    let current =
+        |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
+    let (is_cleaned, newest) = examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
+    // A script has deleted the other member's history, and this member has never used the directory, so it counts as empty.
+    let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
+    is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
+    let Some(mut record) = known.filter(|_| !is_reused) else {
+        let file = current(random_directory_id(random));
+        let files = Listing::read(disk, directory.path()).map_err(failed)?;
+        let has_log = files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0);
+        let mut record: DirectoryRecord = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
+        // A log without any file of this library is that of a legacy program.
+        if has_log
+            && !is_lost
+            && record.lineage().is_none()
+            && directory.progress().map_err(failed)? == Progress::default()
+        {
+            record.is_provisional = true;
+            record.checkpoint =
+                checkpoint_fingerprint(disk, directory.path(), files.checkpoints.last().copied());
+        }
+        record.past.has_lost_identity = is_lost;
+        write_identity(directory, &record);
+        return Ok(record);
+    };
+    let (known, was_cleaned) = (record.identity, record.past.is_cleaned);
+    // ChangeReplicaSet has added this member to a configuration that has run without it, so the member has lost no promise.
+    let is_named = |configuration: &Configuration| {
+        let own = configuration.members.nodes.iter().filter(|listed| listed.id == node.id).cloned().collect();
+        let entries = ListHash::entries(&MemberSet { nodes: own, ..MemberSet::default() });
+        let Past { voted_in, list, .. } = &record.past;
+        configuration.number == *voted_in && !list.is_empty() && entries.iter().any(|own| !list.contains(own))
+    };
+    if known.member != node.id
+        && newest.and_then(|header| header.configuration).as_ref().is_some_and(is_named)
+    {
+        tracing::warn!(
+            "this directory comes from member {}, and an operator has given it to this one",
+            known.member
+        );
+        record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
+        (record.generation, record.members) = (0, Vec::new());
+        directory.write_record(&record).map_err(failed)?;
+        return Ok(record);
+    } else if known.member != node.id {
+        if start.members.is_some_and(|members| !members.contains(known.member)) {
+            let other = OtherMember { path, found: known.member, own: node.id };
+            return Err(StartError::OtherMember(Box::new(other)));
+        }
+        tracing::warn!(
+            "this directory comes from member {}, and lacks whatever this member has promised: the replica catches up with the \
+             others before it votes. Unless you have copied it on purpose, check which volume is mounted \
+             (see docs/RECOVERY.md#an-old-directory)",
+            known.member
+        );
+        // The mark of the loss is written first: after a crash, only the old identity would show that the mark is needed.
+        directory.disown().map_err(failed)?;
+        record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
+        (record.generation, record.members) = (0, Vec::new());
+        directory.write_record(&record).map_err(failed)?;
+        return Ok(record);
+    }
+    let mut file = current(known.directory);
+    (file.claim, file.settled_at) = (known.claim, known.settled_at);
+    if file != known {
+        tracing::warn!(
+            directory = %directory.path().display(),
+            before = %SocketAddrV4::new(known.ip, known.rsl_port),
+            now = %SocketAddrV4::new(node.ip, node.rsl_port),
+            "the directory was last used at another address: if this is a copy, stop this replica; if the member has moved, \
+             the configuration has to name its new address (see docs/RECOVERY.md#a-member-has-moved)"
+        );
+    }
+    record.past.is_cleaned |= is_cleaned && known.claim.settled.is_some();
+    if file != known || record.past.is_cleaned != was_cleaned {
+        record.identity = file;
+        write_identity(directory, &record);
+    }
+    Ok(record)
+}
+
+/// Whether a script has deleted the logs and checkpoints, and perhaps put a checkpoint of another member there. Also returns the header
+/// of the newest checkpoint [V7-55].
+fn examine_history(
+    directory: &Directory,
+    known: Option<&DirectoryRecord>,
+    own: MemberId,
+) -> io::Result<(bool, Option<CheckpointHeader>)> {
+    let disk = &**directory.disk();
+    let files = Listing::read(disk, directory.path())?;
+    let header = |decree: &Decree| {
+        Some(
+            CheckpointReader::open(disk, &directory.file(FileName::Checkpoint(*decree)))
+                .ok()?
+                .header()
+                .clone(),
+        )
+    };
+    let owner = known.map_or(own, |known| known.identity.member);
+    // A directory restored from a backup also has another member's checkpoint, but has never run.
+    let has_run = known.is_some_and(|known| known.past.voted_in > 0)
+        || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
+    let is_seed = |decree: &Decree| {
+        has_run
+            && !files.history().any(|name| name == copy_mark(*decree))
+            && header(decree).is_some_and(|header| header.member != owner)
+    };
+    Ok((
+        files.logs.is_empty() && files.checkpoints.iter().all(is_seed),
+        files.checkpoints.last().and_then(header),
+    ))
+}
+
+/// How the caller's list relates to the one that the directory has recorded for its first configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GivenList {
+    /// It is the same, has grown, or does not count.
+    Fits,
+    /// It adds members to a set of one.
+    GrowsSoleMember,
+    /// It lacks a member, or differs beside a checkpoint. A checkpoint that can be loaded names the members itself. Otherwise the list
+    /// may be that of a later configuration, so the replica starts, but only to ask for that.
+    Other,
+}
+
+/// Until the first checkpoint, the caller names the members. A list that drops a member could form a second majority, so the list may only
+/// grow, and the longer list is recorded before it is used [V7-54].
+pub(crate) fn check_list(
+    start: &Start<'_>,
+    directory: &Directory,
+    record: &mut DirectoryRecord,
+) -> Result<GivenList, StartError> {
+    let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
+    let given = start.members.filter(|_| start.version.has_configuration() && record.past.voted_in <= 1);
+    let recorded = &record.past.list;
+    let Some(given) = given.map(ListHash::entries).filter(|given| !recorded.is_empty() && given != recorded)
+    else {
+        return Ok(GivenList::Fits);
+    };
+    let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
+    let has_grown = recorded.iter().all(|entry| given.contains(entry));
+    if !files.checkpoints.is_empty() {
+        return Ok(if record.past.is_cleaned { GivenList::Fits } else { GivenList::Other });
+    } else if !(has_grown || files.logs.is_empty() || record.past.is_cleaned) {
+        return Ok(GivenList::Other);
+    }
+    let was_alone = has_grown && recorded.len() == 1;
+    record.past.list = given;
+    directory.write_record(record).map_err(failed)?;
+    Ok(if was_alone { GivenList::GrowsSoleMember } else { GivenList::Fits })
+}
+
+/// Makes the sound directory of a set of one the founder of the longer list. It has the whole history and has never voted with that list,
+/// so the added members may begin from it, even if they are a majority [V7-54].
+pub(crate) fn found_longer_list(
+    directory: &Directory,
+    record: &mut DirectoryRecord,
+    recovered: &Recovered,
+) -> Result<(), DirectoryError> {
+    if recovered.relearn.is_some() || recovered.voting_configuration.number != 1 {
+        return Ok(());
+    }
+    record.past.voted_in = 0;
+    record.past.found(recovered.accepted.position());
+    directory
+        .write_record(record)
+        .map_err(|source| DirectoryError::Io { path: directory.path().to_owned(), source })
+}
+
+/// Only logs a failure: nothing depends on the file yet, and the replica writes it again before anything does.
+fn write_identity(directory: &Directory, record: &DirectoryRecord) {
+    if let Err(error) = directory.write_record(record) {
+        tracing::error!(%error, "the identity file cannot be written");
+    }
+}
+
+fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
+    loop {
+        if let Some(directory) = DirectoryId::from_bytes(random_bytes(random)) {
+            return directory;
+        }
+    }
+}
+
+/// For an empty directory: another member directory beside it that has a history, and that this replica may have had under another id.
+/// Its member is not listed, and has used this replica's port, as far as it says.
+pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
+    let disk = &**start.disk;
+    let has_history = |path: &Path| {
+        let files = Listing::read(disk, path).unwrap_or_default();
+        files.checkpoints.iter().any(|decree| *decree > Decree::ZERO)
+            || files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0)
+    };
+    if !start.add_member_id || has_history(own) {
+        return None;
+    }
+    let is_listed = |member: MemberId| {
+        member == start.node.id || start.members.is_some_and(|members| members.contains(member))
+    };
+    let entries = disk.list(start.working_dir).ok()?.into_iter().filter(|entry| !entry.is_file);
+    entries.take(MAX_NEIGHBOURS).find_map(|entry| {
+        let path = start.working_dir.join(&entry.name);
+        let is_left = match IdentityAtStart::read(disk, &path) {
+            IdentityAtStart::Kept(known) => !is_listed(known.member) && known.rsl_port == start.node.rsl_port,
+            _ => entry.name.parse().is_ok_and(|member| !is_listed(member)),
+        };
+        (is_left && has_history(&path)).then_some(path)
+    })
+}

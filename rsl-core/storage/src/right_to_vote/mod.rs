@@ -1,0 +1,12 @@
+//! Reads and writes the files in which a directory remembers its right to vote. `engine/right_to_vote/mod.rs` in the protocol crate has
+//! the whole rule, and the invariants of these files.
+//!
+//! | file | job |
+//! |---|---|
+//! | `identity.rs` | the identity file |
+//! | `progress.rs` | the progress file, and the file with which an operator vouches |
+//! | `takeover.rs` | corrects both after another program or an operator has had the directory |
+
+pub(crate) mod identity;
+pub(crate) mod progress;
+pub(crate) mod takeover;
