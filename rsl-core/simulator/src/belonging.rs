@@ -7,7 +7,7 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `steps.rs`, `snapshots.rs` | what the operator does, as `plan/slips.rs` has drawn it |
+//! | `steps.rs`, `snapshots.rs`, `second_set.rs` | what the operator does, as `plan/slips.rs` has drawn it |
 //! | `histories.rs`, `account.rs`, `contacts.rs` | the tree of states; what was lost, and who could know |
 //! | `checks.rs`, `healing.rs` | safety; liveness |
 //!
@@ -29,6 +29,7 @@ mod checks;
 mod contacts;
 mod healing;
 mod histories;
+mod second_set;
 mod snapshots;
 mod steps;
 
@@ -38,7 +39,7 @@ use crate::world::{Check, Event, Node, World};
 pub(super) use account::{Account, Seen};
 pub(super) use healing::Recovery;
 pub(super) use histories::{Histories, SECOND_SET_REQUEST};
-use rsl_core_protocol::types::{Instant, SetId};
+use rsl_core_protocol::types::{Ballot, Instant, SetId};
 
 /// The pause between two reviews of the account.
 pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
@@ -56,6 +57,11 @@ impl Node {
     fn is_ready(&self, now: Instant) -> bool {
         let process = self.process.as_ref().filter(|_| !self.has_stopped());
         process.is_some_and(|process| process.node.unready(process.clock.shows(now)).is_none())
+    }
+
+    /// The ballot of the newest vote of a running member.
+    fn newest_ballot(&self) -> Option<Ballot> {
+        Some(self.process.as_ref()?.core().status().accepted.ballot)
     }
 
     fn set_identity(&self) -> Option<SetId> {

@@ -103,6 +103,16 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Submits requests to a machine at once, each for a vote of its own.
+    pub(super) fn submit_burst(&mut self, node: usize, count: u64) -> Check {
+        let Some(end) = self.end(node) else { return Ok(()) };
+        for _ in 0..count {
+            let Some(request) = self.request(end, Way::Plain)? else { break };
+            self.submit(end, request, Grouping::Exclusive);
+        }
+        Ok(())
+    }
+
     pub(super) fn can_forward(&self, node: usize) -> bool {
         self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
     }

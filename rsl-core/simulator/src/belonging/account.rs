@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::histories::State;
+use super::second_set::SecondSet;
 use super::snapshots::Snapshot;
-use super::steps::SecondSet;
 use crate::plan::Plan;
 use crate::slips::record_of;
 use crate::world::{Node, World};
@@ -66,6 +66,9 @@ pub(crate) struct Seen {
     awaits: Option<State>,
     /// When the member first participated in an election since its last loss.
     pub(super) worked_at: Option<Instant>,
+    pub(super) started_at: Instant,
+    /// The machines with which the directory has been in touch since its last loss.
+    met: BTreeSet<usize>,
     /// The vote that is being executed has answered a client.
     pub(super) has_answered: bool,
 }
@@ -81,6 +84,8 @@ impl Seen {
             is_damaged: false,
             awaits: None,
             worked_at: None,
+            started_at: Instant(0),
+            met: BTreeSet::new(),
             has_answered: false,
         }
     }
@@ -240,6 +245,7 @@ impl World<'_> {
     /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it was in no majority.
     pub(crate) fn account_for_start(&mut self, host: usize) {
         self.update_seen(host);
+        self.nodes[host].seen.started_at = self.now;
         if self.has_other_list(host) {
             self.account_for_list(host);
         }
@@ -291,6 +297,7 @@ impl World<'_> {
             .is_some_and(|own| own.members.has_majority(|voter| voter == id));
         self.account.is_refounded |= is_alone && matches!(loss, Loss::Identity);
         (known.seen.awaits, known.seen.worked_at) = (None, None);
+        known.seen.met.clear();
         if !matches!(loss, Loss::Identity) {
             (known.seen.state, known.seen.executed, known.seen.accepted) =
                 (State::default(), Decree::ZERO, Decree::ZERO);
@@ -316,6 +323,7 @@ impl World<'_> {
 
     fn account_for_list(&mut self, host: usize) {
         self.account.relisted.push(host);
+        self.nodes[host].seen.met.clear();
         if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].seen.loss {
             *has_met_history = false;
         }
@@ -335,8 +343,14 @@ impl World<'_> {
         let (now, mut snapshots) = (self.now, std::mem::take(&mut self.account.snapshots));
         for snapshot in snapshots.values_mut() {
             let (host, witnesses) = (snapshot.host, &mut snapshot.witnesses);
-            let has_passed = self.nodes[host].seen.executed.0 >= snapshot.end.0 + 2
-                && self.nodes[host].seen.loss.is_none();
+            let (known, executed) = (&self.nodes[host], self.nodes[host].seen.executed);
+            // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that is.
+            let has_replaced_tail = snapshot
+                .tail
+                .zip(known.newest_ballot())
+                .is_some_and(|((committed, old), new)| new.id > old.id && executed.0 >= committed.0 + 2);
+            let has_passed =
+                (executed.0 >= snapshot.end.0 + 2 || has_replaced_tail) && known.seen.loss.is_none();
             witnesses.passed_at = has_passed.then(|| witnesses.passed_at.unwrap_or(now));
             if witnesses.passed_at.is_some_and(|at| now.since(at) >= TIME_TO_REPORT) {
                 let is_told = |other: &usize| {
@@ -364,6 +378,15 @@ impl World<'_> {
                 .is_some_and(|member| member.node.core().role() == Role::Primary);
             if self.account.was_blind && has_won && !self.is_current(host) {
                 self.account.misled.insert(host);
+            }
+            let met: Vec<usize> = (0..self.plan.initial)
+                .filter(|other| self.contact(host, *other) >= TIME_TO_MEET_HISTORY)
+                .collect();
+            if host < self.plan.initial && !self.account.relisted.contains(&host) {
+                self.nodes[host]
+                    .seen
+                    .met
+                    .extend(met.into_iter().filter(|other| !self.account.relisted.contains(other)));
             }
             self.review_loss(host);
         }
@@ -458,7 +481,12 @@ impl World<'_> {
         if self.plan.node.waits_for_all_founders {
             own.members.voters().all(|node| self.has_host(node.id, is_unaware))
         } else {
-            own.members.has_majority(|id| self.has_host(id, is_unaware))
+            // A founder waits for each member with which it has been in touch, and one with a history then ends the founding.
+            let is_empty =
+                |other: &usize| matches!(self.nodes[*other].seen.loss, Some((Loss::Empty { .. }, _)));
+            own.members.has_majority(|id| {
+                self.has_host(id, |host| is_unaware(host) && host.seen.met.iter().all(is_empty))
+            })
         }
     }
 

@@ -7,7 +7,7 @@ use super::account::Branch;
 use crate::checker::Violation;
 use crate::machine::Call;
 use crate::network::End;
-use crate::world::{Check, Event, Phase, World};
+use crate::world::{Check, Event, World};
 use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// After this much contact with a serving member, a member must have stopped acknowledging requests in its own fork.
@@ -174,36 +174,6 @@ impl World<'_> {
                 }
                 (self.account.is_beyond, self.counts.undetected) = (true, 1);
             }
-        }
-        Ok(())
-    }
-
-    /// Checks that a host has neither requests nor the identity of the other set.
-    pub(crate) fn check_set(&mut self, host: usize) -> Check {
-        let (known, other) = (&self.nodes[host], 1 - self.network.addresses.set_of(host));
-        let has_identity =
-            known.set_identity().is_some_and(|own| self.account.identities[other].contains(&own));
-        // In a set of two, a wiped member cannot detect that its only peer belongs to the other set.
-        let has_one_peer = known.seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
-        if has_identity
-            && has_one_peer
-            && known.seen.loss.is_some()
-            && self.account.second_set.is_some_and(|set| set.has_same_ids)
-        {
-            (self.phase, self.counts.undetected) = (Phase::Done, 1);
-            return Ok(());
-        }
-        if self.checker.histories.has_requests_of(known.seen.state, other) {
-            return Err(Violation::new(
-                "foreign data",
-                format!("node {host} has applied requests of the other set"),
-            ));
-        }
-        if has_identity {
-            return Err(Violation::new(
-                "foreign identity",
-                format!("node {host} has taken the identity of the other set"),
-            ));
         }
         Ok(())
     }

@@ -37,6 +37,7 @@ impl World<'_> {
     }
 
     pub(crate) fn watch_recovery(&mut self, Recovery { stage, since, copied }: Recovery) -> Check {
+        self.empty_misled_directories()?;
         let lasted = self.now.since(since);
         let limit = self.time_bound(self.counts.copied - copied) + COPY_ALLOWANCE + self.plan.load * 2;
         // A request that was under way when the stage began proves nothing.
@@ -61,12 +62,25 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Stops the twin and the second set, corrects the lists, and starts all members.
+    /// A directory that has recorded a longer list by mistake takes no part with the right one, and says so. The operator empties it,
+    /// unless the members have changed: it then has to follow by itself.
+    fn empty_misled_directories(&mut self) -> Check {
+        for host in self.account.relisted.clone() {
+            let process = self.nodes[host].process.as_ref();
+            let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
+            if self.account.number <= 1 && why.is_some_and(|why| why.contains("that the given list lacks")) {
+                self.wipe_machine(host, false);
+                self.start_machine(host)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the twin, corrects the lists, and starts all members.
     pub(crate) fn end_slips(&mut self) -> Check {
         self.mix_up();
-        for host in self.plan.size()..self.nodes.len() {
-            self.retire(host);
-        }
+        self.retire_twin();
+        self.settle_second_set();
         for host in 0..self.plan.size() {
             // The operator replaces a build that has refused a checkpoint, and restarts a replica whose files are deleted.
             if self.nodes[host].has_refused || self.nodes[host].slips.has_deleted_files() {

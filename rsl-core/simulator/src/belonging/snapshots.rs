@@ -9,7 +9,7 @@ use crate::disk::SimDisk;
 use crate::process::DIRECTORY;
 use crate::service::Store;
 use crate::world::{Event, World};
-use rsl_core_protocol::types::{Decree, MemberSet};
+use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
 
 /// A copy of a machine's directory and store.
 pub(super) struct Snapshot {
@@ -23,6 +23,8 @@ pub(super) struct Snapshot {
     /// The highest decree that the copy may hold, and the members when the copying began. `members` is `None` for an empty directory.
     pub(super) end: Decree,
     members: Option<Arc<MemberSet>>,
+    /// The last executed decree and the ballot of the newest vote, if the snapshot is of one moment of a running member.
+    pub(super) tail: Option<(Decree, Ballot)>,
     /// The files may not fit each other, because they were damaged or were copied one at a time.
     is_damaged: bool,
     /// How the machine was started at that time.
@@ -55,6 +57,10 @@ impl World<'_> {
             pause,
             end: known.seen.accepted,
             members: configuration.map(|own| Arc::clone(&own.members)),
+            tail: known
+                .newest_ballot()
+                .filter(|_| pause.is_none())
+                .map(|ballot| (known.seen.executed, ballot)),
             is_damaged: pause.is_some() || known.has_damaged_directory(),
             list: known.list.clone(),
             was_used: known.is_used,

@@ -77,26 +77,13 @@ impl World<'_> {
             }
             Step::Wipe { host, is_listed } => self.wipe_machine(host, is_listed),
             Step::DamageIdentity { host, is_listed } => return Ok(self.damage_identity(host, is_listed)),
-            Step::SecondSet { size, has_same_ids, victim } => {
-                return Ok(self.found_second_set(size, has_same_ids, victim));
+            Step::Burst { host, count } => self.submit_burst(host, count)?,
+            Step::SecondSet { size, has_same_ids, ref victims } => {
+                return Ok(self.found_second_set(size, has_same_ids, victims));
             }
-            Step::TakeOver => {
-                // Sets without an identity cannot be told apart, so both must have served, which gives each an identity.
-                let have_served = self.account.identities.iter().all(|known| !known.is_empty());
-                let can_happen = have_served && !self.network.addresses.is_joined;
-                let Some(second) = self.account.second_set.filter(|_| can_happen) else { return Ok(false) };
-                self.stop_machine(second.victim);
-                self.network.addresses.is_joined = true;
-                self.announce_start(second.first);
-            }
-            Step::GiveBack => {
-                let Some(second) = self.account.second_set.filter(|_| self.network.addresses.is_joined)
-                else {
-                    return Ok(false);
-                };
-                self.retire(second.first);
-                self.start_machine(second.victim)?;
-            }
+            Step::ChangeSecondSet => return Ok(self.change_second_set()),
+            Step::TakeOver => return Ok(self.take_over()),
+            Step::GiveBack => return self.give_back(),
         }
         Ok(true)
     }
@@ -120,7 +107,7 @@ impl World<'_> {
         self.stop_machine(host)
     }
 
-    fn retire_twin(&mut self) -> bool {
+    pub(super) fn retire_twin(&mut self) -> bool {
         self.account.twin.is_some_and(|twin| self.retire(twin))
     }
 
@@ -178,28 +165,6 @@ impl World<'_> {
             (copy.has_suffered, copy.slips) = (real.has_suffered, real.slips.of_copy());
         }
         self.start(twin).map(|()| true)
-    }
-
-    /// Starts a second set in a network of its own. Its first member has the address of `victim`.
-    fn found_second_set(&mut self, size: usize, has_same_ids: bool, victim: usize) -> bool {
-        if self.account.second_set.is_some() {
-            return false;
-        }
-        let stranger = |place: u8| {
-            let number = (victim + usize::from(place)) % self.plan.initial.max(size);
-            let id = member(if has_same_ids { number } else { number + 20 });
-            let ip = if place == 0 { node(victim).ip } else { Ipv4Addr::new(10, 0, 1, place) };
-            Node { id, ip, ..node(0) }
-        };
-        let nodes = (0..).take(size).map(stranger).collect();
-        let list = Arc::new(MemberSet { nodes, cookie: self.plan.members().cookie.clone() });
-        self.account.second_set = Some(SecondSet { first: self.nodes.len(), has_same_ids, victim });
-        for place in &list.nodes {
-            let (host, boots) =
-                (self.add_machine(place.clone(), 1, Some(Arc::clone(&list))), self.rng.millis(0, 1_500));
-            self.after(boots, Event::Start(host));
-        }
-        true
     }
 
     fn restore_all(&mut self, first: usize) -> bool {
@@ -271,12 +236,6 @@ impl World<'_> {
         self.nodes[host].list = (is_listed || self.is_contested(host)).then(|| self.plan.members());
     }
 
-    /// Whether a second set connects to this machine's address. Without a list, the member could not know which set is its own.
-    pub(crate) fn is_contested(&self, host: usize) -> bool {
-        let has_victim = |(_, fault): &(_, crate::plan::Fault)| matches!(fault, crate::plan::Fault::Step(Step::SecondSet { victim, .. }) if *victim == host);
-        !self.is_healed() && self.plan.faults.iter().any(has_victim)
-    }
-
     fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
         self.stop_machine(host);
         let (is_contested, known) = (self.is_contested(host), &mut self.nodes[host]);
@@ -295,13 +254,4 @@ impl World<'_> {
         self.account_for_loss(host, Loss::Identity);
         true
     }
-}
-
-/// A second set that runs beside the first.
-#[derive(Clone, Copy)]
-pub(super) struct SecondSet {
-    /// The machine of its first member, and the founder of the first set that has the same address.
-    first: usize,
-    victim: usize,
-    pub(super) has_same_ids: bool,
 }

@@ -131,6 +131,12 @@ impl Plan {
             .fold(own.election_delay, Duration::max)
     }
 
+    /// The shortest election delay of any member.
+    pub(crate) fn quickest_delay(&self) -> Duration {
+        let own = self.settings.election_delay;
+        self.other_defaults.map_or(own, |other| own.min(other.settings().election_delay))
+    }
+
     pub(crate) fn all_have_fast_failover(&self) -> bool {
         self.service.fast_failover == 1000
             && self.other_defaults != Some(Defaults::Ported)

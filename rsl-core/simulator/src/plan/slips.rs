@@ -28,6 +28,11 @@ pub(crate) enum Step {
     Stop(usize),
     /// The clients pause.
     Quiet(Duration),
+    /// The clients of a machine submit this many requests at once, each for a vote of its own.
+    Burst {
+        host: usize,
+        count: u64,
+    },
     /// A change of the members. Without `add` and `remove`, the set enters a new configuration with the same members.
     Change {
         add: Option<usize>,
@@ -73,15 +78,17 @@ pub(crate) enum Step {
         host: usize,
         is_listed: bool,
     },
-    /// A second set begins in a network of its own. Its first member has the address of the founder `victim`.
+    /// A second set begins in a network of its own. Its first members have the addresses of the `victims`.
     SecondSet {
         size: usize,
         has_same_ids: bool,
-        victim: usize,
+        victims: Vec<usize>,
     },
-    /// The second set comes within reach, and one of its members has the address of the victim.
+    /// The second set enters a new configuration with the same members, so that it invites those that it misses.
+    ChangeSecondSet,
+    /// The second set comes within reach, and the victims stop. Without `GiveBack`, that lasts until the end of the run.
     TakeOver,
-    /// The process at the victim's address ends, and the victim returns. The rest of the second set keeps connecting to that address.
+    /// The processes at the victims' addresses end, and the victims return. The rest of the second set keeps connecting to those addresses.
     GiveBack,
 }
 
@@ -90,7 +97,12 @@ impl Step {
     pub(crate) const fn is_ordinary(&self) -> bool {
         matches!(
             self,
-            Step::Start(_) | Step::Stop(_) | Step::Quiet(_) | Step::Change { .. } | Step::Snapshot { .. }
+            Step::Start(_)
+                | Step::Stop(_)
+                | Step::Quiet(_)
+                | Step::Burst { .. }
+                | Step::Change { .. }
+                | Step::Snapshot { .. }
         )
     }
 }
@@ -106,9 +118,15 @@ enum Kind {
     Restore,
     Wipe,
     SecondSet,
+    /// A second set runs on machines that the first one has as members, mostly non-voting ones.
+    Drill,
+    /// A primary is cut off with many uncommitted votes, and later returns on a snapshot of that moment.
+    LongTail,
+    /// A founder is cut off while the set begins, and later meets a wiped member.
+    LateFounder,
 }
 
-const SLIPS: [Kind; 7] = [
+const SLIPS: [Kind; 10] = [
     Kind::Twin,
     Kind::Newcomers,
     Kind::OtherList,
@@ -116,6 +134,9 @@ const SLIPS: [Kind; 7] = [
     Kind::Restore,
     Kind::Wipe,
     Kind::SecondSet,
+    Kind::Drill,
+    Kind::LongTail,
+    Kind::LateFounder,
 ];
 
 impl Plan {
@@ -183,6 +204,9 @@ impl Plan {
         // The account knows sets that are founded by lists, and whose members can tell each other what they know.
         (self.bootstrap, self.upgrades, self.lowest) = (false, false, ProtocolVersion::V6);
         self.versions = vec![ProtocolVersion::V6; self.size()];
+        if kinds.contains(&Kind::Drill) {
+            self.non_voting = rng.pick(&[500, 1000]);
+        }
         let (founders, victim) = (self.initial, rng.index(self.initial));
         let mut author = Author {
             rng,
@@ -282,6 +306,9 @@ impl Author {
                 self.then(2, 15, Step::CorrectList(host));
             }
             Kind::OldDirectory => self.old_directory(),
+            Kind::Drill => self.drill(),
+            Kind::LongTail => self.long_tail(),
+            Kind::LateFounder => self.late_founder(),
             Kind::Restore => self.restore(),
             Kind::Wipe if self.rng.chance(500) => self.wipe_many(),
             Kind::Wipe => {
@@ -291,8 +318,12 @@ impl Author {
             }
             Kind::SecondSet => {
                 let (size, has_same_ids) = (1 + self.rng.index(3), self.rng.chance(600));
-                let begins = Step::SecondSet { size, has_same_ids, victim: self.victim };
+                let begins = Step::SecondSet { size, has_same_ids, victims: vec![self.victim] };
                 self.faults.push((self.rng.any_scale(self.at / 2), Fault::Step(begins)));
+                if self.rng.chance(500) {
+                    self.then(0, 0, Step::ChangeSecondSet);
+                    self.at += self.unit * 3;
+                }
                 self.then(0, 0, Step::TakeOver);
                 if self.rng.chance(700) {
                     let host = if self.rng.chance(300) { self.victim } else { self.founder() };
@@ -377,7 +408,12 @@ impl Author {
         let longest = self.rng.pick(&[4, 15, 15, 80]);
         let pause = self.rng.millis(0, longest * 1_000);
         self.at += pause;
-        if self.rng.chance(500) {
+        self.return_on(host, number, 500);
+    }
+
+    /// Puts a snapshot back. With `risk` per 1000, requests have just been acknowledged that only the primary has besides that member.
+    fn return_on(&mut self, host: usize, number: usize, risk: u64) {
+        if self.rng.chance(risk) {
             // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
             let (host, lasts) = (self.founder(), self.units(1, 4));
             self.isolate(0, host, lasts);
@@ -387,6 +423,54 @@ impl Author {
         }
         self.then(0, 0, Step::PutBack { number });
         self.then(0, 2, Step::Start(host));
+    }
+
+    fn long_tail(&mut self) {
+        let (host, number) = (self.founder(), self.snapshots);
+        self.snapshots += 1;
+        self.then_fault(0, 0, Fault::HandOver { node: host, at_primary: true });
+        self.at += self.unit * 3;
+        let (lasts, count) = (self.units(3, 6), self.rng.pick(&[10, 100, 300]));
+        self.isolate(0, host, lasts);
+        self.then(0, 0, Step::Burst { host, count });
+        self.then(1, 2, Step::Snapshot { host, number, pause: None });
+        let pause = lasts + self.rng.millis(0, 20_000);
+        self.at += pause;
+        self.return_on(host, number, 800);
+    }
+
+    fn late_founder(&mut self) {
+        let late = self.founder();
+        let wiped = (late + 1 + self.rng.index(self.founders - 1)) % self.founders;
+        self.at = self.rng.between(Duration::ZERO, self.unit * 4);
+        let lasts = self.units(6, 15);
+        if self.rng.chance(500) {
+            self.isolate(0, late, lasts);
+        } else {
+            self.then(0, 0, Step::Stop(late));
+        }
+        self.at += lasts;
+        let away: Vec<usize> =
+            (0..self.founders).filter(|host| ![late, wiped].contains(host) && self.rng.chance(900)).collect();
+        away.iter().for_each(|host| self.then(0, 0, Step::Stop(*host)));
+        self.then(0, 0, Step::Wipe { host: wiped, is_listed: true });
+        [late, wiped].into_iter().for_each(|host| self.then(0, 1, Step::Start(host)));
+        away.iter().for_each(|host| self.then(2, 10, Step::Start(*host)));
+    }
+
+    fn drill(&mut self) {
+        let victims: Vec<usize> =
+            (self.first_spare..self.first_spare + self.rng.pick(&[1, 2, 2, 3])).collect();
+        let (size, has_same_ids) = (victims.len(), self.rng.chance(700));
+        self.then(0, 0, Step::SecondSet { size, has_same_ids, victims: victims.clone() });
+        for &host in &victims {
+            self.change(Some(host), None);
+            self.at += self.unit * 3;
+        }
+        self.then(2, 8, Step::TakeOver);
+        if self.rng.chance(300) {
+            self.then(2, 12, Step::GiveBack);
+        }
     }
 
     fn restore(&mut self) {
