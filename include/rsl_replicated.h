@@ -1841,6 +1841,10 @@ public:
     Call<void> remove_member(const std::string& id) const {
         return begin([&](auto done, void* ctx) { return rsl_replica_remove_member(handle(), detail::c_text(id), done, ctx); });
     }
+    // Ends an unfinished change of the members, and completes when the set has the members from before it. It fails if there is none.
+    Call<void> cancel_member_change() const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_cancel_member_change(handle(), done, ctx); });
+    }
     // Gives up the leadership of this member, if it leads and another one can take over.
     Call<void> transfer_leadership() const {
         return begin([&](auto done, void* ctx) { return rsl_replica_transfer_leadership(handle(), nullptr, done, ctx); });

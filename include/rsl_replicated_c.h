@@ -532,6 +532,12 @@ rsl_status RSL_CALL rsl_replica_remove_member(const struct rsl_replica *replica,
                                               rsl_done_fn done,
                                               void *ctx);
 
+// Ends an unfinished change of the members, and completes when the set has the members from before it. It fails if no change is
+// unfinished. Since ABI 1.17.
+rsl_status RSL_CALL rsl_replica_cancel_member_change(const struct rsl_replica *replica,
+                                                     rsl_done_fn done,
+                                                     void *ctx);
+
 // With NULL, gives up the leadership of this member, if it leads and another one can take over. With an id, hands the leadership to
 // that member; call it on the leader or on that member. It fails unless that member leads within ten seconds.
 rsl_status RSL_CALL rsl_replica_transfer_leadership(const struct rsl_replica *replica,

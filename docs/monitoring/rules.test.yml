@@ -77,6 +77,16 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="RslHistoryDiffers",address=":1"}', value: 1 }
+  - name: one change of the members takes ten minutes, and another does not end
+    interval: 1m
+    input_series:
+      - { series: 'rsl_member_change_unfinished{job="j",address=":1"}', values: 1x9 0x35 }
+      - { series: 'rsl_member_change_unfinished{job="j",address=":2"}', values: 1x45 }
+    promql_expr_test:
+      - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="RslMemberChangeUnfinished",address=":2"}', value: 1 }
   - name: the mistakes of a service, and one late report of a clock
     interval: 1m
     input_series:

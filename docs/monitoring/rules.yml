@@ -108,6 +108,15 @@ groups:
           summary: "Files of replica {{ $labels.replica }} at {{ $labels.address }} were deleted while it runs"
           description: "Do not stop the replica until this alert has ended, because its process may have the last copy. Find out what deletes the files."
           runbook: "docs/RECOVERY.md#deleted-files-or-a-replaced-volume"
+      - alert: RslMemberChangeUnfinished
+        expr: rsl_member_change_unfinished == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The set of replica {{ $labels.replica }} at {{ $labels.address }} has not finished a change of its members"
+          description: "The set serves, and takes the next step whenever it can. Remove the obstacle, or cancel the change."
+          runbook: "docs/RECOVERY.md#a-change-of-the-members-does-not-end"
       - alert: RslMemberSilent
         expr: rsl_peer_acknowledging == 0
         for: 1m

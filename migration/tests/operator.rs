@@ -18,7 +18,10 @@ use rsl_core::wire::admin::{Answer, Edit, Request};
 use serde_json::Value;
 use test_support::until_ok;
 
-use crate::fixture::{ANSWER_TIMEOUT, Plan, READY_TIMEOUT, RSL, Set, has_line, ours};
+use crate::fixture::{
+    ANSWER_TIMEOUT, Plan, READY_TIMEOUT, RSL, Set, check_upgrade, has_line, legacy, newest_file, newest_log,
+    ours,
+};
 
 const CHECKPOINT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/directories/settled/2.codex");
 
@@ -101,7 +104,7 @@ fn a_member_is_demoted_and_another_one_moves() {
 
     let (place, leases) = ((primary + 1) % 3, ports::lease(2).unwrap());
     let moved = Member::on_loopback(&moving.id, leases[0].first());
-    assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not answer at its new address");
+    assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not answer at its learn port");
     // The primary refuses too, although the others are a majority: the tool may reach what the primary does not.
     let request = Request::Change { edit: Edit::Move(moved.node().unwrap()), force: false };
     let why = until_ok(|| {
@@ -128,9 +131,10 @@ fn a_member_is_demoted_and_another_one_moves() {
     let mut twin = Host::start(&ours(), twin).unwrap();
     twin.wait_ready(READY_TIMEOUT).unwrap();
     assert_has(&member("move", &moved.to_string()).unwrap_err(), "still runs at its old address");
+    set.cluster.kill(place);
+    assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not have its directory");
     twin.kill();
 
-    set.cluster.kill(place);
     *set.cluster.settings_mut(place) = settings;
     set.restart(place);
     for _ in 0..2 {
@@ -142,6 +146,52 @@ fn a_member_is_demoted_and_another_one_moves() {
     set.write();
     assert_has(&member("demote", &moved.id).unwrap_err(), "no majority");
     set.logs(&["administration refused", "asks to demote", "no majority"]);
+}
+
+/// The change makes the primary wait for a member that is down [V7-56].
+#[test]
+fn an_unfinished_change_closes_the_way_back_until_it_is_cancelled_and_saved() {
+    let mut set = Plan::new(3, &["--admin", "socket"]).start(&ours());
+    let primary = set.write();
+    let (other, down, named) = ((primary + 1) % 3, (primary + 2) % 3, set.path(&set.members[primary].id));
+    let member = |words: &[&str]| rsl(&[&["member", words[0], text(&named)], &words[1..]].concat());
+    let entries: Vec<String> =
+        set.members.iter().map(|member| format!("{}@{}/localhost", member.id, member.address)).collect();
+    assert_has(&member(&["set", &entries.join("\r\n")]).unwrap(), "the members are 101, 102, 103");
+    assert_has(&member(&["cancel"]).unwrap_err(), "no change of the members is unfinished");
+    set.cluster.kill(down);
+    let wanted = format!("{} {}", set.members[primary].id, set.members[down].id);
+    until_ok(|| match member(&["set", &wanted, "--timeout", "2s"]).unwrap_err() {
+        why if why.contains("rsl member cancel") => Ok(()),
+        why => Err(why),
+    });
+    assert_has(&check_upgrade(&named), "the set has an unfinished change of the members");
+
+    // The legacy library knows nothing of the list in the cookie, and the tool drops it.
+    let copy = set.path("copy");
+    fs::create_dir(&copy).unwrap();
+    fs::copy(newest_log(&named), copy.join("0.log")).unwrap();
+    let mut settings = set.cluster.host(down).settings().clone();
+    (settings.dir, settings.extra) = (copy.clone(), Vec::new());
+    let mut old = Host::start(&legacy(), settings).unwrap();
+    old.wait_ready(READY_TIMEOUT).unwrap();
+    until_ok(|| {
+        let shown = old.control(ANSWER_TIMEOUT).unwrap().ask("config", ANSWER_TIMEOUT).unwrap();
+        if shown["cookie"].as_str().is_some_and(|cookie| cookie.len() > 200) { Ok(()) } else { Err(shown) }
+    });
+    old.kill();
+    rsl(&["convert", text(&copy), "--members", &Member::list(&set.members)]).unwrap();
+    assert_has(&check_upgrade(&copy), "way back     open");
+
+    assert_has(&member(&["cancel"]).unwrap(), "the members are 101, 102, 103");
+    set.until("the way back opens by itself", |set| {
+        set.write();
+        [primary, other].iter().all(|place| check_upgrade(&set.dir(*place)).contains("way back     open"))
+    });
+    // Without that checkpoint a legacy program would replay the list.
+    set.kill_all();
+    fs::remove_file(newest_file(&set.dir(other), "codex").unwrap()).unwrap();
+    assert_has(&check_upgrade(&set.dir(other)), "only this library understands");
 }
 
 #[test]

@@ -98,6 +98,8 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
             4 => Some(ProtocolVersion::V4),
             other => return Err(Fail::argument(format!("version_or_0: {other}"))),
         };
+        // The caller may have taken the cookie from this file.
+        let members = members.without_wish().unwrap_or(members);
         change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
     })
 }

@@ -175,6 +175,7 @@ inline void all_calls_fail(const Replica& bank) {
     FAILS(Stopped, "", bank.promote_member("2"));
     FAILS(Stopped, "", bank.set_members("2@" + address(2)));
     FAILS(Stopped, "", bank.remove_member("2"));
+    FAILS(Stopped, "", bank.cancel_member_change());
     FAILS(Stopped, "", bank.transfer_leadership());
     FAILS(Stopped, "", bank.transfer_leadership_to("2"));
     FAILS(Stopped, "", bank.checkpoint());

@@ -111,6 +111,7 @@ inline void members() {
     CHECK(all.size() == 3 && all[0].id == "1" && all[0].is_leader && all[1].is_voting && !all[1].is_leader && !all[2].is_voting);
     second.set_members("1@" + address(1) + ",2@" + address(2) + ",3@" + address(3)).get();
     first->promote_member("3").get();
+    FAILS(Failed, "no change of the members is unfinished", second.cancel_member_change());
     CHECK(first->members()->at(2).is_voting && third.read(total_of).get() == 3);
     CHECK(soon([&] { return second.health()->is_ready && third.health()->is_ready; }));
 

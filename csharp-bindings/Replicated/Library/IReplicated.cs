@@ -55,6 +55,12 @@ public interface IReplicated : IAsyncDisposable, IDisposable
     Task RemoveMemberAsync(string id, CancellationToken cancellationToken = default);
 
     /// <summary>
+    /// Ends an unfinished change of the members, and waits until the set has the members from before it. It fails if there is none.
+    /// </summary>
+    /// <remarks>It has a body so that a program's own implementation of this interface, such as a test double, needs none.</remarks>
+    Task CancelMemberChangeAsync(CancellationToken cancellationToken = default) => throw new NotSupportedException();
+
+    /// <summary>
     /// Without an id, gives up the leadership if this member has it and another one can take over. With an id, hands it to that member;
     /// call it on the leader or on that member.
     /// </summary>

@@ -91,6 +91,9 @@ internal abstract partial class Replica
     public Task RemoveMemberAsync(string id, CancellationToken cancellationToken = default) =>
         Ask((handle, context) => Native.rsl_replica_remove_member(handle, Whole(id), Call.DoneCallback, context), cancellationToken);
 
+    public Task CancelMemberChangeAsync(CancellationToken cancellationToken = default) =>
+        Ask((handle, context) => Native.rsl_replica_cancel_member_change(handle, Call.DoneCallback, context), cancellationToken);
+
     public Task TransferLeadershipAsync(string? id = null, CancellationToken cancellationToken = default) =>
         Ask(
             (handle, context) => Native.rsl_replica_transfer_leadership(handle, id is null ? null : Whole(id), Call.DoneCallback, context),

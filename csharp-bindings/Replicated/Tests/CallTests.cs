@@ -230,6 +230,7 @@ static class CallTests
         await first.SetMembersAsync([$"1@{one.Address}", $"2@{two.Address}"]);
         Equal(2, first.Members.Count(member => member.IsVoting));
         await Fails(Failure.Failed, () => first.RemoveMemberAsync("7"));
+        await Fails(Failure.Failed, () => first.CancelMemberChangeAsync());
         await Throws<ArgumentException>(() => first.AddMemberAsync("3", "no port"));
         await Throws<ArgumentException>(() => first.RemoveMemberAsync("2\0x"));
     }

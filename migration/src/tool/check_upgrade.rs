@@ -5,16 +5,18 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use rsl_core::format::{
-    DirectoryRecord, IDENTITY_FILE, LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE,
+    DirectoryRecord, FileName, IDENTITY_FILE, LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE,
 };
-use rsl_core::storage::tools::journal_problem;
+use rsl_core::storage::tools::{journal_problem, read_chosen};
 use rsl_core::storage::{
-    IdentityAtStart, LegacyBarrier, Note, OsDisk, PlannedStart, Takeover, difference, read_promise,
-    read_record,
+    CheckpointReader, Disk, IdentityAtStart, LegacyBarrier, Note, OsDisk, PlannedStart, Takeover, difference,
+    read_promise, read_record,
 };
-use rsl_core::types::{Ballot, ProtocolVersion};
+use rsl_core::types::{Ballot, Configuration, Decree, MemberSet, ProtocolVersion};
+use rsl_core::wire::Vote;
 use serde_json::json;
 
 use crate::common::output;
@@ -124,6 +126,7 @@ impl Args {
             report.start = Some(Start::of(start));
             report.changes = changes(&dir, start);
             report.no_way_back = way_back(&restart.legacy, start, &dir);
+            report.no_way_back.extend(own_members(&dir, start));
             report.changes.extend(Takeover::find(&OsDisk, &self.dir)?.iter().map(ToString::to_string));
             let shortfall = shortfall(&dir)?;
             // Earlier releases have left no guard in an empty directory.
@@ -252,6 +255,36 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
         reasons.push(format!("{PROMISE_FILE} holds a promise that a legacy replica does not read"));
     }
     reasons
+}
+
+/// Whether a legacy replica would load or replay a list of members that only this library understands. Its service would get the wanted
+/// members inside its cookie, and `#non-voting` inside a host name [V7-56].
+fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
+    let Configuration { number, members, .. } = &start.voting_configuration;
+    let is_ours = |members: &MemberSet| {
+        members.without_wish().is_some() || members.nodes.iter().any(|node| !node.is_voting())
+    };
+    let changes_to_ours = |vote: &Vote| vote.reconfiguration().is_some_and(|members| is_ours(members));
+    let saved = start.checkpoint.map(|checkpoint| checkpoint.decree);
+    let open = |decree| {
+        CheckpointReader::open(&OsDisk, &dir.path.join(FileName::Checkpoint(decree).to_string())).ok()
+    };
+    let mut is_found = saved
+        .and_then(open)
+        .is_some_and(|reader| reader.header().configuration.iter().any(|own| is_ours(&own.members)));
+    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let end = read_chosen(&disk, &dir.path, saved.unwrap_or_default(), Decree(u64::MAX), &mut |vote| {
+        is_found |= changes_to_ours(vote)
+    });
+    let why = if members.wish(*number).is_some() {
+        "the set has an unfinished change of the members: let it end, or run `rsl member cancel`"
+    } else if is_found || end.unproved.iter().any(changes_to_ours) {
+        "the log or the checkpoint has a list of members that only this library understands: start this library again, and run \
+         `rsl checkpoint MEMBER --on ID` for this member while it is a secondary, or the only voter"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
 }
 
 /// Explains why the guard file exists, or why it should.

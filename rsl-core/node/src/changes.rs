@@ -1,5 +1,6 @@
-//! Checked changes of the members. The primary first asks the proposed members for their status. With the answers it introduces new
-//! directories, so that they may vote, and refuses a change that would stop the set [HARD-395].
+//! The questions to the members that a change names, and what their answers rule out. A wish asks the members that it adds or moves, and
+//! then takes [its own steps](crate::Wish). A direct change, as legacy services make it, has only one step. So its primary asks all
+//! proposed members, introduces new directories, and refuses a change that would stop the set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,9 +8,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::engine::{Absence, Probe, Status};
+use crate::node::is_same_place;
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
-use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Standing};
 
 /// The number of a configuration, and the ballot of a primary in it.
@@ -102,6 +103,17 @@ impl Change {
         Ok(Change { number, present, members, check })
     }
 
+    /// The questions to these members, which a wish adds or moves.
+    pub(crate) fn for_wish(
+        number: u32,
+        present: Arc<MemberSet>,
+        nodes: Vec<Node>,
+        is_forced: bool,
+    ) -> Change {
+        let check = if is_forced { Check::Nothing } else { Check::Moved };
+        Change { number, present, members: MemberSet { nodes, ..MemberSet::default() }, check }
+    }
+
     /// The members that the change adds.
     pub fn added(&self) -> impl Iterator<Item = &Node> {
         self.members.nodes.iter().filter(|node| !self.present.contains(node.id))
@@ -110,7 +122,37 @@ impl Change {
     /// Whether this member stays at its address.
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
-        self.present.get(node.id).is_some_and(|known| known.voting(true) == node.voting(true))
+        self.present.get(node.id).is_some_and(|known| is_same_place(known, node))
+    }
+
+    /// The old entries of the members that move, if the caller has to ask who answers there.
+    pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
+        let moved = self.members.nodes.iter().filter(|node| self.check == Check::Moved && !self.keeps(node));
+        moved.filter_map(|node| self.present.get(node.id))
+    }
+
+    /// Compares the answers at the new addresses with those at the addresses that are [left behind](Self::left_behind).
+    ///
+    /// # Errors
+    /// When a member runs at both.
+    pub fn review_moves(probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
+        // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
+        let process = |probes: &[Probe], member| {
+            let (status, word) = probes.iter().find(|(id, _)| *id == member)?.1?;
+            (status.header.member == member).then_some(word.map(|word| word.incarnation))
+        };
+        let runs_twice = |member: &MemberId| {
+            process(probes, *member)
+                .zip(process(at_old, *member))
+                .is_some_and(|(new, old)| new.is_none() || new != old)
+        };
+        let twice: Vec<_> = at_old
+            .iter()
+            .map(|(member, _)| *member)
+            .filter(runs_twice)
+            .map(|member| (member, Absence::Twice))
+            .collect();
+        if twice.is_empty() { Ok(()) } else { Err(ChangeRefused::Newcomers(twice)) }
     }
 
     /// The members that the primary `own` has to ask for their status.
@@ -191,6 +233,7 @@ impl Change {
             return Err(ChangeRefused::EarlierRelease(*member, "several votes in flight"));
         }
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
+        // The steps of the wish wait for these.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
         if absent.is_empty() || self.check == Check::Nothing {
             Ok(features)
@@ -282,9 +325,11 @@ fn judge(
         );
     }
     let votes = |set: &MemberSet, member| set.get(member).map(Node::is_voting);
-    let place = |set: &MemberSet, member| set.get(member).map(|node| node.voting(true));
+    let stays = |member| {
+        present.get(member).zip(members.get(member)).is_some_and(|(old, new)| is_same_place(old, new))
+    };
     absent.retain(|(member, why)| {
-        let has_moved = check == Check::Moved && place(members, *member) != place(present, *member);
+        let has_moved = check == Check::Moved && !stays(*member);
         // The acknowledgements from a new address count only after the change.
         votes(members, *member) > votes(present, *member) || has_moved && *why != Absence::NotFollowing
     });
@@ -293,58 +338,4 @@ fn judge(
     } else {
         Ok(())
     }
-}
-
-/// Whether two entries name the same ports of the same machine, as far as that is known without a DNS look-up.
-#[must_use]
-pub fn is_same_place(one: &Node, other: &Node) -> bool {
-    let machine = |node: &Node| {
-        if node.ip.is_unspecified() {
-            node.host().to_ascii_lowercase()
-        } else {
-            node.ip.to_string().into_bytes()
-        }
-    };
-    let place = |node: &Node| (machine(node), node.rsl_port, node.effective_learn_port());
-    place(one) == place(other)
-}
-
-/// The members after one edit. The configuration cookie belongs to the application, and is kept.
-///
-/// # Errors
-/// When the edit adds an existing member, or changes an unknown one.
-pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
-    let mut members = present.clone();
-    let place = |id: MemberId| {
-        present.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
-            let ids: Vec<String> = present.nodes.iter().map(|node| node.id.to_string()).collect();
-            format!("there is no member {id}: the members are {}", ids.join(", "))
-        })
-    };
-    match edit {
-        Edit::Add(node) if present.contains(node.id) => {
-            return Err(format!("there is a member {} already", node.id));
-        }
-        Edit::Add(node) => members.nodes.push(node.clone()),
-        Edit::Promote(id) => members.nodes[place(*id)?] = present.nodes[place(*id)?].voting(true),
-        Edit::Demote(id) => members.nodes[place(*id)?] = present.nodes[place(*id)?].voting(false),
-        Edit::Move(node) => {
-            let old = &present.nodes[place(node.id)?];
-            members.nodes[place(node.id)?] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
-        }
-        Edit::Remove(id) => drop(members.nodes.remove(place(*id)?)),
-        Edit::Set(nodes) => {
-            // Another spelling of the same address is no move.
-            let spelt = |node: &Node| {
-                present
-                    .get(node.id)
-                    .filter(|known| is_same_place(known, node))
-                    .unwrap_or(node)
-                    .voting(node.is_voting())
-            };
-            members.nodes = nodes.iter().map(spelt).collect();
-        }
-        _ => return Err("this release does not know that change".to_owned()),
-    }
-    Ok(members)
 }

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | [`ReplicaNode`] | takes a [`NodeEvent`], returns [`Action`]s: engine, identity, outbox, marks, batching, version 7, readiness |
 //! | [`ExecutionOrder`], [`Executor`] | call the application: decrees, notifications, saves, copies of a state on disk |
-//! | [`Change`] | checks a change of the members |
+//! | [`Change`] | asks the members that a change names |
 //! | [`Batch`] | the records of a turn, and the small files that are written with them |
 //! | [`start`], [`files`] | the restart, and the files of a running replica, over the `Disk` trait |
 //! | [`replicated`] | the state of a `Replicated`, over bytes |
@@ -27,7 +27,7 @@ mod shared;
 pub mod start;
 
 pub use batch::{Appended, Batch, SpaceCheck, Written};
-pub use changes::{Change, ChangeRefused, Check, LastChange, edited, is_same_place};
+pub use changes::{Change, ChangeRefused, Check, LastChange};
 pub use execution::{
     Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote,
     Notification, Performed, Proof, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step,
@@ -35,7 +35,7 @@ pub use execution::{
 };
 pub use node::{
     Action, CookieMaker, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,
-    ServiceStatus, Sources, Wish, WishState, is_met, named_by,
+    ServiceStatus, Sources, Wish, WishState, check_list, edited, is_met, is_same_place, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;

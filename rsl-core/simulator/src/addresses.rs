@@ -1,6 +1,6 @@
 //! Who listens where. A replica reaches whichever machine has the address that its configuration names.
 
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use rsl_core_protocol::types::Node;
 
@@ -37,6 +37,10 @@ impl Addresses {
 
     pub(super) fn of(&self, node: usize) -> &Node {
         &self.entries[node].member
+    }
+
+    pub(super) fn set_ip(&mut self, node: usize, ip: Ipv4Addr) {
+        self.entries[node].member.ip = ip;
     }
 
     pub(super) fn set_of(&self, node: usize) -> usize {

@@ -7,7 +7,7 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `steps.rs`, `snapshots.rs`, `second_set.rs` | what the operator does, as `plan/slips.rs` has drawn it |
+//! | `steps.rs`, `snapshots.rs`, `moves.rs`, `second_set.rs` | what the operator does, as `plan/slips.rs` has drawn it |
 //! | `histories.rs`, `account.rs`, `contacts.rs` | the tree of states; what was lost, and who could know |
 //! | `checks.rs`, `healing.rs` | safety; liveness |
 //!
@@ -22,6 +22,7 @@
 //! | foreign data, foreign identity | a member applies a request of another set, or takes the identity of that set |
 //! | no service, no fail-over | a majority that has lost nothing does not serve after the slips, or after the death of its primary |
 //! | old directory stays out | an old directory that has not forked does not become ready |
+//! | wish never ends | a change of the members is unfinished, although all wanted members run and have lost nothing |
 //! | refused start | a process does not start, and neither a slip nor damage explains it |
 
 mod account;
@@ -29,6 +30,7 @@ mod checks;
 mod contacts;
 mod healing;
 mod histories;
+mod moves;
 mod second_set;
 mod snapshots;
 mod steps;
@@ -79,6 +81,7 @@ impl World<'_> {
     pub(super) fn review_members(&mut self) -> Check {
         self.after(REVIEW_INTERVAL, Event::Review);
         self.review_contacts();
+        self.note_partitions();
         self.keep_account();
         self.compare_members()
     }

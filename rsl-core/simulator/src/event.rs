@@ -49,6 +49,10 @@ pub(super) enum Event {
     Bootstrap,
     /// The change of members with this index takes its next step.
     Change(usize),
+    /// An operator states a wish, or repeats the call with this index.
+    Wish(rsl_core_protocol::wire::admin::Edit, Option<usize>),
+    /// The call with this index takes its next step.
+    Call(usize),
     InterruptWish,
     /// The operator puts an old directory back at this node, or undoes a restore there.
     PutBack(usize),

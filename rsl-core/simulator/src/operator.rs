@@ -1,6 +1,7 @@
 //! The operator: changes the members, and vouches for new directories that the set cannot tell from wiped ones.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddrV4;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use super::addresses::learn_address;
 use super::app::SAVE;
 use super::checker::Violation;
 use super::network::End;
-use super::plan::{address, member, member_set, node_at, node_of};
+use super::plan::{member, member_set, node_at, node_of};
 use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
 use super::world::{Check, Event, Phase, World};
@@ -29,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(super) struct Change {
     primary: End,
-    proposal: rsl_core_node::Change,
+    pub(super) proposal: rsl_core_node::Change,
     /// The nodes that were asked, and those that were down.
     asked: Vec<usize>,
     down: Vec<usize>,
@@ -84,9 +85,12 @@ impl World<'_> {
             return;
         }
         self.put_to_use(&members);
-        let (members, links) = (self.with_roles(&members), self.links(primary));
+        let (mut members, links) = (self.with_roles(&members), self.links(primary));
+        for node in &mut members.nodes {
+            node.ip = executed.members.get(node.id).map_or(node.ip, |known| known.ip);
+        }
         if !self.is_legacy(primary.node) && self.rng.chance(600) {
-            return self.wish_for(&executed.members, members);
+            return self.wish_for(&executed.members, &members);
         }
         let check = if self.plan.checks_changes {
             self.rng.pick(&[rsl_core_node::Check::Majority, rsl_core_node::Check::Newcomers])
@@ -130,11 +134,23 @@ impl World<'_> {
 
     /// The primary sends a question for the change with this index to the learn port of a node.
     fn ask_member(&mut self, index: usize, primary: End, node: usize, message: Message) {
-        let Some(node) = self.network.addresses.find(primary.node, address(node)) else { return };
+        let connection = ConnectionId(FIRST_QUESTION_CONNECTION + index as u64);
+        self.ask_at(connection, primary, learn_address(self.network.addresses.of(node)), message);
+    }
+
+    /// A member sends a question to a learn port.
+    pub(super) fn ask_at(
+        &mut self,
+        connection: ConnectionId,
+        primary: End,
+        port: SocketAddrV4,
+        message: Message,
+    ) {
+        let Some(node) = self.network.addresses.find(primary.node, port) else { return };
         let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
         if let Some(end) = self.end(node).filter(|_| is_asked) {
-            let connection = ConnectionId(FIRST_QUESTION_CONNECTION + index as u64);
-            let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };
+            let address = learn_address(self.network.addresses.of(primary.node));
+            let from = Origin { connection, direction: Direction::Learn, address };
             self.give(end, EngineEvent::Message { from, message });
         }
     }
@@ -176,7 +192,7 @@ impl World<'_> {
         let Some(index) =
             connection.checked_sub(FIRST_QUESTION_CONNECTION).and_then(|index| usize::try_from(index).ok())
         else {
-            return false;
+            return self.takes_answer_for_wish(from, ConnectionId(connection), message, announcement);
         };
         // The primary cannot tell which machine answers at the address.
         let asked = node_at(learn_address(self.network.addresses.of(from.node)));

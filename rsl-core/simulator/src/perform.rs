@@ -186,6 +186,7 @@ impl World<'_> {
                 let own = matches!(record, Record::Vote(vote) if vote.ballot().member == id && (leads || is_sent(vote.position())));
                 if let Record::Vote(vote) = record {
                     self.account_for_vote(node, vote);
+                    own.then(|| self.check_step(node, vote)).transpose()?;
                 }
                 self.checker.appended(node, AppendSeq(seq), record, own)?;
             }

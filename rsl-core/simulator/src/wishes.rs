@@ -1,54 +1,321 @@
-//! The operator gives any member the list of wanted members (a *wish*). The nodes take all steps towards that list [V7-56].
+//! Operators give wishes to any member, through the entrance of the tool. They repeat, interrupt and cancel them, and work two at a time.
+//! The nodes take all steps [V7-56].
+//!
+//! | rule | broken when |
+//! |---|---|
+//! | false success | a caller hears that its wish is committed, and no configuration since the call has it |
+//! | moved without its directory | a voter may get the address of another machine |
+//! | new voters are apart | a step gives the set to voters among which no majority has been connected for some seconds |
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc;
 use std::time::Duration;
 
+use super::addresses::learn_address;
+use super::checker::Violation;
 use super::disk::Crash;
+use super::network::End;
 use super::plan::{member, node_of};
-use super::world::{Event, World};
-use rsl_core_node::{Wish, WishState};
-use rsl_core_protocol::types::{MemberSet, Node};
-use rsl_core_protocol::wire::Announcement;
+use super::world::{Check, Event, World};
+use rsl_core_node::{Change, Wish, WishState};
+use rsl_core_protocol::engine::{ConnectionId, Engine, Probe};
+use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
+use rsl_core_protocol::wire::{Announcement, Message, StatusResponse, Vote};
+
+/// The questions of a call use this connection number plus twice its index, and those to old addresses the next one.
+const FIRST_CONNECTION: u64 = 1 << 61;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// After this time without a connection, no note of the other side counts, even on a slow clock.
+const TIME_TO_MISS_NOTES: Duration = Duration::from_secs(5);
+
+/// One attempt of an operator at one member.
+#[derive(Debug)]
+struct Call {
+    at: End,
+    edit: Edit,
+    is_repeated: bool,
+    /// The newest configuration that was decided when the first attempt began.
+    newest: u32,
+    questions: Change,
+    /// Each answer, with the machine that has given it and whether the question went to an old address.
+    answers: Vec<(usize, bool, (StatusResponse, Option<Announcement>))>,
+    /// What the node reports, once it has the wish.
+    states: Option<mpsc::Receiver<WishState>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Operators {
+    calls: Vec<Call>,
+    /// The configurations and decrees of the changes that primaries have proposed.
+    proposed: BTreeSet<(u32, Decree)>,
+    /// Since when the network has carried nothing between two machines in one of the directions.
+    apart_since: BTreeMap<(usize, usize), Instant>,
+}
+
+/// Whether the edit's result holds in this list. A cancellation has no list of its own.
+fn holds(members: &MemberSet, edit: &Edit) -> bool {
+    let has = |node: &Node| members.nodes.contains(node);
+    match edit {
+        Edit::Add(node) => has(node),
+        Edit::Move(node) => has(node) || has(&node.voting(false)),
+        Edit::Set(nodes) => nodes.len() == members.nodes.len() && nodes.iter().all(has),
+        Edit::Promote(id) | Edit::Demote(id) => {
+            members.get(*id).is_some_and(|node| node.is_voting() == matches!(edit, Edit::Promote(_)))
+        }
+        Edit::Remove(id) => !members.contains(*id),
+        _ => false,
+    }
+}
 
 impl World<'_> {
-    /// Gives the wanted members to a running member, as a whole list or as the one addition or removal that leads to it.
-    pub(super) fn wish_for(&mut self, present: &MemberSet, wanted: MemberSet) {
-        let running: Vec<_> = present.nodes.iter().filter_map(|node| self.end(node_of(node.id)?)).collect();
+    /// Asks for the wanted members, as a whole list or as the one edit that leads to them.
+    pub(super) fn wish_for(&mut self, present: &MemberSet, wanted: &MemberSet) {
         let added: Vec<&Node> = wanted.nodes.iter().filter(|node| !present.contains(node.id)).collect();
-        // The driver refuses a wish whose new members do not answer.
-        let features = |node: &&Node| {
-            let place = node_of(node.id).filter(|place| self.end(*place).is_some())?;
-            let own = Announcement::LINKS | Announcement::OPERATIONS | Announcement::WISHES;
-            Some((member(place), if self.is_legacy(place) { 0 } else { own }))
-        };
-        let Some(newcomers) =
-            added.iter().map(features).collect::<Option<Vec<_>>>().filter(|_| !running.is_empty())
-        else {
-            return;
-        };
         let left: Vec<&Node> = present.nodes.iter().filter(|node| !wanted.contains(node.id)).collect();
         let edit = match (&added[..], &left[..]) {
             ([node], []) if self.rng.chance(500) => Edit::Add(Node::clone(node)),
             ([], [node]) if self.rng.chance(500) => Edit::Remove(node.id),
             _ => Edit::Set(wanted.nodes.clone()),
         };
-        let (end, now) = (self.rng.pick(&running), self.now);
-        self.trace.note(now, &[44, end.node as u64], || format!("node {} gets the wish {edit:?}", end.node));
-        // The caller gives up after this many progress reports, or never.
-        let mut looks = if self.rng.chance(300) { self.rng.below(200) } else { u64::MAX };
-        let watch = Box::new(move |_: &WishState| {
-            looks = looks.saturating_sub(1);
-            looks > 0
-        });
-        if let Some(process) = self.process(end) {
-            let wish = Wish { edit, cookie: None, is_repeated: false, is_forced: false, newcomers, watch };
-            process.node.wish(process.clock.shows(now), wish);
-        }
-        self.wake_soon(end);
+        self.state_wish(edit, None);
         for _ in 0..self.rng.below(3) {
             let pause = self.rng.any_scale(Duration::from_secs(3));
             self.after(pause, Event::InterruptWish);
         }
+        // A second operator takes the change back, or changes the member that it adds. Beside a liar that could cost the honest majority.
+        for _ in 0..if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 } {
+            let mut edits = vec![Edit::Cancel, Edit::Cancel, Edit::Set(present.nodes.clone())];
+            for node in &added {
+                edits.extend([
+                    Edit::Remove(node.id),
+                    Edit::Promote(node.id),
+                    Edit::Add(node.voting(self.plan.non_voting == 0)),
+                ]);
+            }
+            let (pause, edit) = (self.rng.any_scale(Duration::from_secs(4)), self.rng.index(edits.len()));
+            self.after(pause, Event::Wish(edits.swap_remove(edit), None));
+        }
+    }
+
+    /// Begins a call at any running member. `repeats`: the index of the attempt that has had no result.
+    pub(super) fn state_wish(&mut self, edit: Edit, repeats: Option<usize>) {
+        let is_member = |end: &End| {
+            let process = self.nodes[end.node].process.as_ref();
+            !self.is_legacy(end.node)
+                && process.is_some_and(|process| {
+                    process.state.configuration.lock().members.contains(member(end.node))
+                })
+        };
+        let running: Vec<End> =
+            (0..self.plan.size()).filter_map(|node| self.end(node)).filter(is_member).collect();
+        if running.is_empty() || self.is_healed() {
+            return;
+        }
+        let (at, now, index) = (self.rng.pick(&running), self.now, self.operators.calls.len());
+        self.trace
+            .note(now, &[44, at.node as u64], || format!("node {} gets the wish {index}: {edit:?}", at.node));
+        let Some(process) = self.process(at) else { return };
+        let question = Engine::question_for_newcomers(process.state.progress.version());
+        let Ok(questions) = process.node.questions_for(process.clock.shows(now), &edit, false) else {
+            return;
+        };
+        let (new, old) = (
+            questions.members.nodes.iter().map(|node| (0, node)),
+            questions.left_behind().map(|node| (1, node)),
+        );
+        for (is_old, node) in new.chain(old) {
+            let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + is_old);
+            self.ask_at(connection, at, learn_address(node), question.clone());
+        }
+        let decided = self.checker.history.configurations().next_back().map_or(0, |(number, ..)| number);
+        let newest = repeats.map_or(decided, |earlier| self.operators.calls[earlier].newest);
+        let patience =
+            if questions.members.nodes.is_empty() { Duration::ZERO } else { self.rng.millis(50, 1000) };
+        let is_repeated = repeats.is_some();
+        self.operators.calls.push(Call {
+            at,
+            edit,
+            is_repeated,
+            newest,
+            questions,
+            answers: Vec::new(),
+            states: None,
+        });
+        self.after(patience, Event::Call(index));
+    }
+
+    /// Intercepts a message that answers a question of a call. Returns whether it was one.
+    pub(super) fn takes_answer_for_wish(
+        &mut self,
+        from: End,
+        ConnectionId(connection): ConnectionId,
+        message: &Message,
+        announcement: Option<Announcement>,
+    ) -> bool {
+        let Some(number) =
+            connection.checked_sub(FIRST_CONNECTION).and_then(|number| usize::try_from(number).ok())
+        else {
+            return false;
+        };
+        if let Message::StatusResponse(answer) = message {
+            self.operators.calls[number / 2].answers.push((
+                from.node,
+                number % 2 == 1,
+                (*answer, announcement),
+            ));
+        }
+        true
+    }
+
+    /// Reviews the answers and hands the wish to the node, or reads what the node has reported.
+    pub(super) fn continue_call(&mut self, index: usize) -> Check {
+        let Some(states) = &self.operators.calls[index].states else { return self.submit_wish(index) };
+        let (mut last, mut is_open) = (None, true);
+        while is_open && !matches!(last, Some(WishState::Recorded(_) | WishState::Done)) {
+            match states.try_recv() {
+                Ok(state) => last = Some(state),
+                Err(mpsc::TryRecvError::Empty) => break,
+                Err(mpsc::TryRecvError::Disconnected) => is_open = false,
+            }
+        }
+        self.trace.explain(|| {
+            last.iter().filter(|_| !is_open).map(|state| format!("wish {index} ends: {state:?}")).collect()
+        });
+        match last {
+            Some(WishState::Recorded(_) | WishState::Done) => return self.check_success(index),
+            Some(WishState::Refused(_) | WishState::Invalid(_)) => {}
+            _ if is_open => self.after(POLL_INTERVAL, Event::Call(index)),
+            // The caller has given up, or its member has ended.
+            _ if self.rng.chance(600) => {
+                self.after(POLL_INTERVAL, Event::Wish(self.operators.calls[index].edit.clone(), Some(index)))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn submit_wish(&mut self, index: usize) -> Check {
+        let Call { at, edit, is_repeated, questions, answers, .. } = &self.operators.calls[index];
+        let answer = |node: &Node, is_old: bool| {
+            let is_from =
+                |machine: usize| learn_address(self.network.addresses.of(machine)) == learn_address(node);
+            answers.iter().find(|(machine, old, _)| *old == is_old && is_from(*machine))
+        };
+        let probe = |node: &Node, is_old| (node.id, answer(node, is_old).map(|(.., answer)| *answer));
+        let probes: Vec<Probe> = questions.members.nodes.iter().map(|node| probe(node, false)).collect();
+        let at_old: Vec<Probe> = questions.left_behind().map(|node| probe(node, true)).collect();
+        let machine_of = |old: &Node| Some((old.id, answer(questions.members.get(old.id)?, false)?.0));
+        let moved_voters: Vec<_> =
+            questions.left_behind().filter(|old| old.is_voting()).filter_map(machine_of).collect();
+        let impostor = moved_voters
+            .into_iter()
+            .find(|(id, machine)| *id != member(*machine) && self.is_empty_twin(*machine));
+        let (at, edit, is_repeated, questions, now) =
+            (*at, edit.clone(), *is_repeated, questions.clone(), self.now);
+        // The caller gives up after this many progress reports, or never.
+        let mut looks = if self.rng.chance(300) { self.rng.below(100) } else { u64::MAX };
+        let (sender, states) = mpsc::channel();
+        let watch = Box::new(move |state: &WishState| {
+            looks = looks.saturating_sub(1);
+            // A call of the library keeps waiting after the check of its answer.
+            let _ = sender.send(state.clone());
+            looks > 0
+        });
+        self.wake_soon(at);
+        let Some(process) = self.process(at) else { return Ok(()) };
+        let (node, state) = (&mut process.node, &process.state);
+        let reviewed = Change::review_moves(&probes, &at_old).and_then(|()| {
+            questions.review_newcomers(state, probes, |members, probes| node.introduce(&members, &probes))
+        });
+        let Ok(newcomers) = reviewed else {
+            self.trace.note(now, &[54], || format!("wish {index} is refused: {reviewed:?}"));
+            return Ok(());
+        };
+        if let Some((id, machine)) = impostor {
+            return Err(Violation::new(
+                "moved without its directory",
+                format!("node {machine} may take the place of member {id}"),
+            ));
+        }
+        process.node.wish(
+            process.clock.shows(now),
+            Wish { edit, cookie: None, is_repeated, is_forced: false, newcomers, watch },
+        );
+        self.operators.calls[index].states = Some(states);
+        self.after(POLL_INTERVAL, Event::Call(index));
+        Ok(())
+    }
+
+    /// Checks that the set has wanted the result of a successful call at some moment since the call began.
+    fn check_success(&self, index: usize) -> Check {
+        let Call { edit, newest, .. } = &self.operators.calls[index];
+        let all: Vec<(u32, &MemberSet)> =
+            self.checker.history.configurations().map(|(number, _, members)| (number, members)).collect();
+        let has_it = |(number, members): &(u32, &MemberSet)| {
+            holds(members.wish(*number).as_ref().unwrap_or(members), edit)
+        };
+        let cancels = |pair: &[(u32, &MemberSet)]| {
+            let Some(before) = pair[0].1.before_wish(pair[0].0) else { return false };
+            let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
+            pair[0].0 >= *newest
+                && (*edit == Edit::Cancel || holds(&voters, edit))
+                && has_list(pair[1], &before)
+        };
+        // The history of the configurations ends with the first slip. Versions before 4 do not carry every port.
+        let is_known = !self.is_mixed_up() && self.plan.lowest.has_string_ids();
+        if is_known
+            && !all.iter().filter(|(number, _)| number >= newest).any(has_it)
+            && !all.windows(2).any(cancels)
+        {
+            return Err(Violation::new(
+                "false success",
+                format!("no configuration since {newest} has wish {index}: {edit:?}"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Notes which machines the network keeps apart.
+    pub(super) fn note_partitions(&mut self) {
+        for (one, other) in (0..self.plan.size()).flat_map(|one| (0..one).map(move |other| (one, other))) {
+            if self.network.passes(one, other, self.now) && self.network.passes(other, one, self.now) {
+                self.operators.apart_since.remove(&(one, other));
+            } else {
+                self.operators.apart_since.entry((one, other)).or_insert(self.now);
+            }
+        }
+    }
+
+    /// Checks a vote that a primary has made, if it is the first proposal of the last step of a recorded wish.
+    pub(super) fn check_step(&mut self, primary: usize, vote: &Vote) -> Check {
+        let (Some(next), Some(process)) = (vote.reconfiguration(), &self.nodes[primary].process) else {
+            return Ok(());
+        };
+        let Configuration { number, members: present, .. } = process.state.configuration.lock().clone();
+        let is_direct = self.changes.iter().any(|change| change.proposal.members == **next);
+        if !self.operators.proposed.insert((number, vote.decree()))
+            || is_direct
+            || present.wish(number).is_none()
+        {
+            return Ok(());
+        }
+        self.note_partitions();
+        let are_apart = |one: MemberId, other: MemberId| {
+            let pair = node_of(one).zip(node_of(other)).map(|(one, other)| (one.max(other), one.min(other)));
+            let since = pair.and_then(|pair| self.operators.apart_since.get(&pair));
+            ![one, other].contains(&member(primary))
+                && since.is_some_and(|since| self.now.since(*since) >= TIME_TO_MISS_NOTES)
+        };
+        let could_win = |node: &Node| next.has_majority(|other| !are_apart(node.id, other));
+        // Legacy members do not say whom they hear.
+        if next.voters().ne(present.voters())
+            && !next.voters().any(could_win)
+            && !self.plan.models.contains(&true)
+        {
+            return Err(Violation::new("new voters are apart", format!("node {primary} proposes {next:?}")));
+        }
+        Ok(())
     }
 
     /// Kills the primary, perhaps between two steps of a wish.
@@ -59,14 +326,14 @@ impl World<'_> {
         }
     }
 
-    /// Whether a wish is still open although all wanted members could work.
+    /// Whether a wish is still open although all its members could work.
     pub(super) fn owes_wish(&self, primary: usize) -> bool {
         let Some(process) = &self.nodes[primary].process else { return false };
         let can_work = |node: &Node| {
             node_of(node.id).is_some_and(|node| !self.nodes[node].is_stranded && Some(node) != self.plan.liar)
         };
         let state = process.node.wanted(process.clock.shows(self.now));
-        let all_work = state.members.nodes.iter().all(can_work);
+        let all_work = state.wanted.iter().chain([&state.members]).flat_map(|list| &list.nodes).all(can_work);
         all_work && (state.wanted.is_some() || self.has_waiting_caller())
     }
 
@@ -79,4 +346,9 @@ impl World<'_> {
         };
         self.nodes.iter().enumerate().any(waits)
     }
+}
+
+/// Whether a configuration has these members, and no wish.
+fn has_list((number, members): (u32, &MemberSet), list: &MemberSet) -> bool {
+    members.wish(number).is_none() && holds(members, &Edit::Set(list.nodes.clone()))
 }

@@ -159,6 +159,7 @@ pub(super) struct World<'a> {
     /// A member of another set. It answers transfers at the address of a node that is down.
     pub(super) other_set: Option<super::machine::Machine>,
     pub(super) changes: Vec<Change>,
+    pub(super) operators: super::wishes::Operators,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
     /// The node that reports a wrong value, and which value that is.
@@ -198,6 +199,7 @@ impl<'a> World<'a> {
             identity_is_lost: false,
             other_set: None,
             changes: Vec::new(),
+            operators: Default::default(),
             requests: 0,
             consistent_reads: 0,
             misreport: None,
@@ -495,6 +497,11 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Change(index) => self.continue_change(index),
+            Event::Wish(edit, repeats) => {
+                self.state_wish(edit, repeats);
+                Ok(())
+            }
+            Event::Call(index) => self.continue_call(index),
             Event::InterruptWish => {
                 self.interrupt_wish();
                 Ok(())

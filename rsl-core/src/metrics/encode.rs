@@ -221,6 +221,8 @@ impl Families<'_, '_> {
         self.gauge_of_loop("history_differs", help, |part| Some(part.differs))?;
         let help = "1 while files are missing that a restart needs";
         self.gauge_of_loop("files_missing", help, |part| Some(part.has_lost_files))?;
+        let help = "1 while the set is on its way to other members";
+        self.gauge_of_loop("member_change_unfinished", help, |part| Some(part.has_unfinished_change))?;
         let help = "1 for the current role, 0 for the others";
         self.labelled(MetricType::Gauge, "role", help, "role", |reading| {
             let roles = [

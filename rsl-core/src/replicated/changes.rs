@@ -10,7 +10,7 @@ use super::settings::{member_set, members_of};
 use super::{ChangeError, Member, Replicable, Replicated, WriteError};
 use crate::engine::Absence;
 use crate::node::{Wish, WishState};
-use crate::replica::ChangeRefused;
+use crate::replica::{ChangeRefused, Refused};
 use crate::types::{MemberId, MemberSet};
 use crate::wire::Obstacle;
 use crate::wire::admin::Edit;
@@ -27,7 +27,10 @@ impl<A: Replicable> Replicated<A> {
     /// [`Settings::joining`](super::Settings::joining). They follow without a vote until they are up to date. Then one change gives
     /// them their votes and removes the others. A step that would cost the working majority waits.
     ///
-    /// The set continues after a fail-over, and also if you drop the future. A later call replaces the list.
+    /// The set continues after a fail-over, and also if you drop the future. A later call replaces the list, and
+    /// [`cancel_member_change`](Self::cancel_member_change) ends it. So does a list of exactly the voters from before it.
+    ///
+    /// The list may have 64 members. A known id at another address is a move: that member has to answer there with its own directory.
     ///
     /// # Errors
     /// When a new member does not answer at first, or later for ten minutes, when another change has replaced this one, or when the
@@ -59,6 +62,15 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`set_members`](Self::set_members), and when there is no such member or no majority of the others works.
     pub async fn remove_member(&self, id: MemberId) -> Result<(), ChangeError> {
         self.wish(Edit::Remove(id), Vec::new()).await
+    }
+
+    /// Ends an unfinished change of the members, and waits until the set has the members from before it. Members that it has moved keep
+    /// their new addresses.
+    ///
+    /// # Errors
+    /// When no change is unfinished, also because it has just ended, or when the set has no leader.
+    pub async fn cancel_member_change(&self) -> Result<(), ChangeError> {
+        self.wish(Edit::Cancel, Vec::new()).await
     }
 
     /// Hands the leadership to a voting member, when called on the leader or on that member. Returns whether it leads within ten
@@ -121,8 +133,12 @@ impl<A: Replicable> Replicated<A> {
             }
         };
         let refused = |why: &dyn std::fmt::Display| ChangeError::Member(why.to_string());
-        let mut news =
-            blocking(submit).await.map_err(|error| refused(&error))?.map_err(|why| refused(&why))?;
+        let mut news = match blocking(submit).await.map_err(|error| refused(&error))? {
+            Err(ChangeRefused::Refused(Refused::ShuttingDown)) => {
+                return Err(WriteError::Unknown(self.leader()).into());
+            }
+            submitted => submitted.map_err(|why| refused(&why))?,
+        };
         let mut silent = BTreeMap::new();
         loop {
             let behind = match news.recv().await {

@@ -64,7 +64,7 @@
 //! | `read`, `follow`, `ready`, `ended`, `leader_changed`, [`Stream::next`], [`Subscription::next`] | nothing has happened, and nothing is lost |
 //! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
 //! | `set_members`, `add_member` | the set continues with the change if it has committed the wish. Another call waits for that |
-//! | `promote_member`, `remove_member` | the change may still be made |
+//! | `promote_member`, `remove_member`, `cancel_member_change` | the change may still be made |
 //! | `transfer_leadership`, `transfer_leadership_to`, `shutdown` | it continues to its end |
 
 mod admission;

@@ -59,7 +59,7 @@ pub enum StartFailure {
 }
 
 impl Member {
-    /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`.
+    /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`. Commas, semicolons, spaces or line ends separate them.
     ///
     /// # Errors
     /// With the entry that is wrong.
@@ -69,7 +69,7 @@ impl Member {
                 text.split_once('@').ok_or_else(|| format!("{:?} is not ID@HOST:PORT", text.trim()))?;
             Member::new(id, address).map_err(|error| error.to_string())
         };
-        text.split([',', ';', '\n']).filter(|entry| !entry.trim().is_empty()).map(member).collect()
+        crate::settings::forms::member_entries(text, |_| false).iter().map(|entry| member(entry)).collect()
     }
 
     /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the

@@ -30,6 +30,9 @@ impl FromStr for Address {
             Some((text, name)) => (text.trim(), Some(name.trim())),
             None => (text.trim(), None),
         };
+        if name.is_some_and(|name| name.contains(|found| is_separator(found) || "@/".contains(found))) {
+            return Err("the host name has a space, a comma, a semicolon, a `/` or an `@`");
+        }
         let (host, ports) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((ip, rest)) => {
                 let ip: Ipv6Addr = ip.trim().parse().map_err(|_| "no IPv6 address stands in the brackets")?;
@@ -51,8 +54,8 @@ impl FromStr for Address {
         let (ip, host_name) = match host.parse() {
             Ok(ip) => (ip, name.map(str::to_owned)),
             Err(_) if host.is_empty() => return Err("no IPv4 address or host name"),
-            Err(_) if host.contains(|found: char| found.is_whitespace() || "@[]".contains(found)) => {
-                return Err("the host name has a space, a bracket or an `@`");
+            Err(_) if host.contains(|found| is_separator(found) || "@[]".contains(found)) => {
+                return Err("the host name has a space, a comma, a semicolon, a bracket or an `@`");
             }
             Err(_) if name.is_some_and(|name| name != NON_VOTING) => {
                 return Err("only an IPv4 address takes a host name after it");
@@ -101,6 +104,42 @@ fn host_of(node: &Node) -> String {
         name if name == "localhost" => Ipv4Addr::LOCALHOST.to_string(),
         name => name,
     }
+}
+
+fn is_separator(found: char) -> bool {
+    found.is_whitespace() || ",;".contains(found)
+}
+
+/// Strips the spaces and quotes around a text, also those of a word processor.
+#[must_use]
+pub fn unquoted(text: &str) -> &str {
+    text.trim_matches(|found: char| {
+        found.is_whitespace() || "\"'“”„‟«»″‘’‚‛′\u{200B}\u{2060}\u{FEFF}".contains(found)
+    })
+}
+
+/// Splits a list at commas, semicolons, spaces and line ends. Spaces beside one of `joints` are dropped. A member id may have spaces, so
+/// a word that is not `is_whole` takes the next word of its line too.
+#[must_use]
+pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
+    let mut items: Vec<String> = Vec::new();
+    for piece in text.replace('\u{FEFF}', " ").split([',', ';', '\n', '\r']) {
+        let first = items.len();
+        for word in piece.split_whitespace().map(unquoted).filter(|word| !word.is_empty()) {
+            match items[first..].last_mut() {
+                Some(last) if last.ends_with(joints) || word.starts_with(joints) => last.push_str(word),
+                Some(last) if !is_whole(last) => last.extend([" ", word]),
+                _ => items.push(word.to_owned()),
+            }
+        }
+    }
+    items
+}
+
+/// The entries in a list of members. `is_id` says which ids may stand alone, without an address.
+#[must_use]
+pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Vec<String> {
+    list_items(text, &['@', ':', '/'], |entry| entry.contains('@') || is_id(entry))
 }
 
 /// Reads a time with a unit, such as `10s` or `1 min 30 s`.
@@ -178,11 +217,33 @@ mod tests {
             };
             assert_eq!(text.parse(), Ok(expected));
         }
-        for wrong in
-            ["", "a", ":1", "a:", "a:65536", "::1:1", "fd00::4:1", "[::1]", "a b:1", "a:1/b", "[::1]:1:2:3"]
-        {
+        for wrong in [
+            "",
+            "a",
+            ":1",
+            "a:",
+            "a:65536",
+            "::1:1",
+            "fd00::4:1",
+            "[::1]",
+            "a b:1",
+            "a;b:1",
+            "1.2.3.4:1/a 2@b",
+            "a:1/b",
+            "[::1]:1:2:3",
+        ] {
             assert!(wrong.parse::<Address>().is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_list_has_any_separator() {
+        let entries = |text: &str| member_entries(text, |id| id == "7");
+        for separator in [",", ";", " ", "\n", "\r\n", " , ", ",,", "\t"] {
+            let all = ["7", "1@10.0.0.1:1/a", "node 2@b:1", "7"];
+            assert_eq!(entries(&all.join(separator)), all, "{separator:?}");
+        }
+        assert_eq!(entries("\u{FEFF}\"1 @ a : 1 / b\" 8\n9"), ["1@a:1/b", "8", "9"]);
     }
 
     #[test]

@@ -282,7 +282,7 @@ impl<'a> Conversion<'a> {
                 let named = self.log_members.iter().find(|named| named.0 == decree).map(|named| &named.1);
                 let Some(nodes) = named.or(self.members.as_ref()) else { continue };
                 missing.retain(|missing| missing.0 != decree);
-                if named.is_none() && *nodes == old.nodes {
+                if named.is_none() && old.succeeded_by(nodes.clone()) == **old {
                     continue;
                 }
                 votes += 1;
@@ -321,15 +321,15 @@ impl<'a> Conversion<'a> {
         let known = header.configuration.as_ref().map(|configuration| &configuration.members);
         let old = known.map(|known| MemberSet::clone(known)).unwrap_or_default();
         let members = match &self.members {
-            Some(list) if *list != old.nodes => old.succeeded_by(list.clone()),
-            _ => old,
+            Some(list) => old.succeeded_by(list.clone()),
+            None => old,
         };
         let to = self.checkpoint_version;
         // Version 4 is the layout of 5 and 6, too.
         let to =
             to.filter(|to| to.has_string_ids() != header.version.has_string_ids() || header.version < *to);
         let proposed = header.next_vote.reconfiguration().zip(self.members.as_ref());
-        let proposes_others = proposed.is_some_and(|(set, list)| set.nodes != *list);
+        let proposes_others = proposed.is_some_and(|(set, list)| set.succeeded_by(list.clone()) != **set);
         let changes = to.is_some() || proposes_others || known.is_none_or(|known| **known != members);
         match changed_header(header, to, members.clone()) {
             Err(error) => plan.problems.push(format!("{}: {error}", FileName::Checkpoint(decree))),

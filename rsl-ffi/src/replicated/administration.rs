@@ -97,6 +97,22 @@ pub unsafe extern "C" fn rsl_replica_remove_member(
     })
 }
 
+/// Ends an unfinished change of the members, and completes when the set has the members from before it. It fails if no change is
+/// unfinished. Since ABI 1.17.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_cancel_member_change(
+    replica: *const rsl_replica,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        replica.spawn((done, ctx), async |member| member.cancel_member_change().await)
+    })
+}
+
 /// With NULL, gives up the leadership of this member, if it leads and another one can take over. With an id, hands the leadership to
 /// that member; call it on the leader or on that member. It fails unless that member leads within ten seconds.
 ///

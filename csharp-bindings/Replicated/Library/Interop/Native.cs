@@ -110,6 +110,9 @@ internal static unsafe partial class Native
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_replica_remove_member(ReplicaHandle replica, string id, nint done, nint ctx);
 
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_cancel_member_change(ReplicaHandle replica, nint done, nint ctx);
+
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_replica_transfer_leadership(ReplicaHandle replica, string? id, nint done, nint ctx);
 

@@ -1,6 +1,9 @@
 //! Handles the characters that word processors, chat programs, web pages and shells put into typed
 //! text.
 
+use rsl_core::settings::forms;
+pub use rsl_core::settings::forms::unquoted;
+
 /// Look-alike characters, each group with the plain character that it replaces.
 const LOOK_ALIKES: [(&str, &str); 5] = [
     ("“”„‟«»″", "\""),
@@ -36,40 +39,21 @@ pub fn explained(message: &str, text: &str) -> String {
     }
 }
 
-/// Strips surrounding whitespace and quotes, which some shells pass through.
-#[must_use]
-pub fn unquoted(text: &str) -> &str {
-    text.trim_matches(|found: char| {
-        found.is_whitespace()
-            || matches!(found, '\u{200B}' | '\u{2060}' | '\u{FEFF}')
-            || LOOK_ALIKES[..2].iter().any(|(like, plain)| like.contains(found) || plain.contains(found))
-    })
-}
-
 /// Splits a list at commas, semicolons or whitespace. Allows a trailing comma, and quotes around
 /// the list or its items. Whitespace next to one of `joints` is dropped and does not split an item.
 ///
 /// # Errors
 /// When an item between two commas is empty, because something may be missing there.
 pub fn list_items(text: &str, joints: &[char]) -> Result<Vec<String>, String> {
-    let mut joined = String::with_capacity(text.len());
-    for word in text.replace('\u{FEFF}', " ").split_whitespace() {
-        if !joined.is_empty() && !joined.ends_with(joints) && !word.starts_with(joints) {
-            joined.push(' ');
+    let mut before = 0;
+    let pieces: Vec<&str> = text.split([',', ';']).collect();
+    for piece in &pieces[..pieces.len() - 1] {
+        if piece.replace('\u{FEFF}', "").trim().is_empty() {
+            return Err(format!("item {} of the list is empty: {}", before + 1, text.trim()));
         }
-        joined.push_str(word);
+        before += forms::list_items(piece, joints, |_| true).len();
     }
-    let pieces: Vec<&str> = joined.split([',', ';']).map(str::trim).collect();
-    let count =
-        if pieces.last().is_some_and(|last| last.is_empty()) { pieces.len() - 1 } else { pieces.len() };
-    let mut items = Vec::new();
-    for piece in &pieces[..count] {
-        if piece.is_empty() {
-            return Err(format!("item {} of the list is empty: {joined}", items.len() + 1));
-        }
-        items.extend(piece.split(' ').map(|item| unquoted(item).to_owned()).filter(|item| !item.is_empty()));
-    }
-    Ok(items)
+    Ok(forms::list_items(text, joints, |_| true))
 }
 
 #[cfg(test)]

@@ -142,6 +142,12 @@ impl Contact {
         }
     }
 
+    /// Whether the replica says that it runs release 1.1.0 or older, which neither checks a move nor knows a cancellation.
+    pub(super) fn is_before_1_2(&self) -> bool {
+        self.findings()
+            .is_ok_and(|findings| findings.release.is_empty() || findings.release.starts_with("1.1."))
+    }
+
     /// Asks for a backup, and returns the stream with the answer and the data.
     pub(super) fn open_backup(&self) -> io::Result<Box<dyn Read>> {
         let timeouts = LearnTimeouts::default();

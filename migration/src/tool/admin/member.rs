@@ -4,15 +4,16 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
-use rsl_core::node::is_same_place;
-use rsl_core::types::{Decree, MemberId, MemberSet, Node};
+use rsl_core::node::{check_list, is_met, is_same_place};
+use rsl_core::settings::forms::member_entries;
+use rsl_core::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
 use super::contact::{Contact, RUNS_LEGACY};
-use super::relocate::check_move;
+use super::relocate::check_moves;
 use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
 use super::wish::{fulfil, refusal};
 use super::{Common, Done, line, member_id};
@@ -24,7 +25,7 @@ use crate::tool::ask::host;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// List, set, add, promote, demote, move or remove the members of a running set.
+/// List, set, add, promote, demote, move or remove the members of a running set, or cancel such a change.
 ///
 /// Changes need the setting `admin` at any member, and --force needs it at the primary; see docs/ADMINISTRATION.md. Exit code 0: done;
 /// 1: refused, or not known.
@@ -46,12 +47,17 @@ enum Command {
     Set {
         #[command(flatten)]
         common: Common,
-        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already.
-        #[arg(value_name = "LIST", value_delimiter = ',', required = true)]
+        /// All wanted members: ID@HOST:PORT[:LEARNPORT], or the id alone for one that is a member already. Commas, semicolons, spaces
+        /// or line ends separate up to 64 of them.
+        #[arg(value_name = "LIST", required = true)]
         members: Vec<String>,
         #[command(flatten)]
         force: Force,
     },
+    /// End an unfinished change, and return to the members from before it.
+    ///
+    /// Members that it has moved keep their new addresses. It fails if no change is unfinished.
+    Cancel(Common),
     /// Add a member. It joins without a vote, and gets one when it has caught up.
     ///
     /// Start its replica first, without a list of members. The same command continues one that was interrupted.
@@ -110,7 +116,9 @@ struct Force {
 }
 
 fn new_member(text: &str) -> Result<Node, String> {
-    text.parse::<Member>().map_err(|error| error.to_string())?.node()
+    let node = text.parse::<Member>().map_err(|error| error.to_string())?.node()?;
+    let alone = MemberSet { nodes: vec![node.voting(true)], ..MemberSet::default() };
+    alone.verify(ProtocolVersion::V6).map(|()| node).map_err(|why| why.to_string())
 }
 
 impl MemberArgs {
@@ -119,9 +127,11 @@ impl MemberArgs {
             Command::List(common) => common.run("member list", |set| Ok(list(set))),
             Command::Set { common, members, force: Force { force } } => common.run("member set", |set| {
                 let wanted = set.primary()?.wanted().and_then(|state| state.wanted).unwrap_or_default();
-                let entries = members.iter().filter(|entry| !entry.trim().is_empty());
+                let is_id = |text: &str| known(set, text, &wanted).is_ok();
+                let entries = member_entries(&members.join(","), is_id);
                 let nodes =
-                    entries.map(|entry| listed(set, entry, &wanted, force)).collect::<Result<Vec<_>, _>>()?;
+                    entries.iter().map(|entry| listed(set, entry, &wanted)).collect::<Result<Vec<_>, _>>()?;
+                check_list(&nodes)?;
                 warn_about(&nodes);
                 change(set, Edit::Set(nodes), force)?;
                 let names = names(&set.members);
@@ -130,13 +140,17 @@ impl MemberArgs {
                     format_args!("the members are {names}; the replicas of former ones can be ended"),
                 ))
             }),
+            Command::Cancel(common) => common.run("member cancel", |set| {
+                change(set, Edit::Cancel, false)?;
+                let names = names(&set.members);
+                Ok(changed(set, format_args!("the change is cancelled, and the members are {names}")))
+            }),
             Command::Add { common, node, non_voting, voting, force: Force { force } } => {
                 common.run("member add", |set| {
                     let node = node.voting(node.is_voting() && !non_voting);
-                    set.primary()?;
                     if voting {
                         add_at_once(set, node.voting(true), force)?;
-                    } else if node.is_voting() || set.members.get(node.id) != Some(&node) {
+                    } else {
                         change(set, Edit::Add(node.clone()), force)?;
                     }
                     if !force {
@@ -148,34 +162,21 @@ impl MemberArgs {
             }
             Command::Promote(Change { common, id, force: Force { force } }) => {
                 common.run("member promote", |set| {
-                    let is_open = set.primary()?.wanted().is_some_and(|state| state.wanted.is_some());
                     let id = set.meant(id);
-                    if !set.node(id)?.is_voting() || is_open {
-                        change(set, Edit::Promote(id), force)?;
-                    }
+                    change(set, Edit::Promote(id), force)?;
                     Ok(changed(set, format_args!("member {id} votes")))
                 })
             }
             Command::Demote(Change { common, id, force: Force { force } }) => {
                 common.run("member demote", |set| {
-                    let is_open = set.primary()?.wanted().is_some_and(|state| state.wanted.is_some());
                     let id = set.meant(id);
-                    if set.node(id)?.is_voting() || is_open {
-                        change(set, Edit::Demote(id), force)?;
-                    }
+                    change(set, Edit::Demote(id), force)?;
                     Ok(changed(set, format_args!("member {id} is a non-voting member")))
                 })
             }
             Command::Move { common, node, force: Force { force } } => common.run("member move", |set| {
-                let primary = set.primary()?.id();
-                let old = set.node(set.meant(node.id))?.clone();
-                let new = Node { id: old.id, app_port: old.app_port, ..node.voting(old.is_voting()) };
-                if new != old {
-                    if !force {
-                        check_move(&old, &new, set.node(primary)?)?;
-                    }
-                    change(set, Edit::Move(new.clone()), force)?;
-                }
+                let new = Node { id: set.meant(node.id), ..node };
+                change(set, Edit::Move(new.clone()), force)?;
                 if !force {
                     catch_up(set, new.id).map_err(|why| format!("the address is changed, but {why}"))?;
                 }
@@ -192,19 +193,20 @@ impl MemberArgs {
     }
 }
 
-/// Parses an entry of the list of `rsl member set`. An id alone stands for a voter if that member votes, or is a voter in `wanted`.
-fn listed(set: &mut Set, entry: &str, wanted: &MemberSet, force: bool) -> Result<Node, String> {
+/// The entry of a present or wanted member. It has a vote if the member votes, or is about to.
+fn known(set: &Set, id: &str, wanted: &MemberSet) -> Result<Node, String> {
+    let id = set.meant(member_id(id)?);
+    let node = wanted.get(id).map_or_else(|| set.node(id), Ok)?;
+    Ok(node.voting(node.is_voting() || set.node(id).is_ok_and(Node::is_voting)))
+}
+
+/// Parses an entry of the list of `rsl member set`.
+fn listed(set: &Set, entry: &str, wanted: &MemberSet) -> Result<Node, String> {
     if !entry.contains('@') {
-        let node = set.node(set.meant(member_id(entry)?))?;
-        return Ok(node.voting(node.is_voting() || wanted.get(node.id).is_some_and(Node::is_voting)));
+        return known(set, entry, wanted);
     }
-    let mut node = new_member(entry).map_err(|why| format!("{:?}: {why}", entry.trim()))?;
-    node.id = set.meant(node.id);
-    if let Some(old) = set.members.get(node.id).filter(|old| !force && !is_same_place(old, &node)).cloned() {
-        let primary = set.primary()?.id();
-        check_move(&old, &node, set.node(primary)?)?;
-    }
-    Ok(node)
+    let node = new_member(entry).map_err(|why| format!("{entry:?}: {why}"))?;
+    Ok(Node { id: set.meant(node.id), ..node })
 }
 
 /// Applies the edit to the members. Unless `force` is set, waits for the primary of the new members.
@@ -212,19 +214,32 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     let primary = set.primary()?;
     // A primary that has stopped between the two questions is not mistaken for an earlier release.
     let takes_wishes = primary.wanted().is_some() || primary.again().is_err();
+    if takes_wishes && !force {
+        announce(set, &edit);
+        let before = set.members.clone();
+        fulfil(set, &edit).map_err(|why| with_progress(set, &before, why))?;
+        return await_primary(set);
+    }
+    // A forced change, or a change at an earlier release, is made directly instead of through a wish.
     match edit {
-        edit if takes_wishes && !force => {
-            announce(set, &edit);
-            fulfil(set, &edit)?;
-            await_primary(set)
+        Edit::Set(_) | Edit::Cancel if !takes_wishes => {
+            Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id())))
         }
-        Edit::Set(_) if !takes_wishes => Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id()))),
-        // A forced change, or a change at an earlier release, is made directly instead of through a wish.
-        Edit::Add(node) if force && takes_wishes && !set.members.contains(node.id) => {
-            add_at_once(set, node, force)
+        Edit::Promote(_) | Edit::Demote(_) | Edit::Move(_)
+            if !takes_wishes && is_met(&set.members, &edit) =>
+        {
+            Ok(())
         }
+        Edit::Add(node) if takes_wishes => match set.members.get(node.id) {
+            Some(known) if !known.is_voting() && is_same_place(known, &node) => change_at_once(
+                set,
+                if node.is_voting() { Edit::Promote(node.id) } else { Edit::Demote(node.id) },
+                force,
+            ),
+            _ => add_at_once(set, node, force),
+        },
         Edit::Add(node) => {
-            if set.members.get(node.id) != Some(&node.voting(false)) {
+            if !is_met(&set.members, &Edit::Add(node.voting(false))) {
                 add_at_once(set, node.voting(false), force)?;
             }
             if node.is_voting() { change(set, Edit::Promote(node.id), force) } else { Ok(()) }
@@ -232,7 +247,22 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
         Edit::Promote(id) if !force => {
             catch_up(set, id).and_then(|()| change_at_once(set, Edit::Promote(id), force))
         }
-        edit => change_at_once(set, edit, force),
+        edit => {
+            (!force).then(|| check_moves(set, &edit, primary.id())).transpose()?;
+            change_at_once(set, edit, force)
+        }
+    }
+}
+
+/// Adds to the error of a change which part of it is done.
+fn with_progress(set: &mut Set, before: &MemberSet, why: String) -> String {
+    if let Some(state) = set.contact(set.named()).ok().and_then(|named| named.wanted()) {
+        set.learn(state.configuration, &state.members);
+    }
+    if set.members.nodes == before.nodes {
+        why
+    } else {
+        format!("{why}. The members so far are {}", names(&set.members))
     }
 }
 
@@ -268,6 +298,7 @@ fn announce(set: &Set, edit: &Edit) {
         Edit::Demote(id) => format!("taking the right to vote from member {id}"),
         Edit::Move(node) => format!("changing the address of member {}", node.id),
         Edit::Remove(_) => "removing the member".to_owned(),
+        Edit::Cancel => "cancelling the change".to_owned(),
         _ => "changing the members".to_owned(),
     });
     if let Edit::Add(node) | Edit::Move(node) = edit {

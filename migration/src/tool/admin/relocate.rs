@@ -1,17 +1,32 @@
-//! What `rsl member move` checks before it changes an address. The primary then checks that it reaches the member there, and
-//! that the new set has a majority.
+//! The checks of a move for a member that runs release 1.1.0 or older. Such a member takes any replica that answers with the right id.
 
 use std::time::Duration;
 
-use rsl_core::types::Node;
+use rsl_core::node::is_same_place;
+use rsl_core::types::{MemberId, Node};
+use rsl_core::wire::admin::Edit;
 
+use super::set::Set;
 use crate::tool::ask::{find, learn_address};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const FORCE: &str = "--force makes the change all the same";
 
+/// Checks each member that the edit moves. `asked` is the member that gets the command.
+pub(super) fn check_moves(set: &Set, edit: &Edit, asked: MemberId) -> Result<(), String> {
+    let nodes = match edit {
+        Edit::Move(node) => std::slice::from_ref(node),
+        Edit::Set(nodes) => nodes,
+        _ => &[],
+    };
+    let mut moved = nodes
+        .iter()
+        .filter_map(|new| Some((set.members.get(new.id).filter(|old| !is_same_place(old, new))?, new)));
+    moved.try_for_each(|(old, new)| check_move(old, new, set.node(asked)?))
+}
+
 /// Refuses unless the member runs at its new address, and only there.
-pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), String> {
+fn check_move(old: &Node, new: &Node, asked: &Node) -> Result<(), String> {
     let id = new.id;
     let (_, (status, announcement)) = find(&learn_address(new), PROBE_TIMEOUT).map_err(|why| {
         format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE})")
@@ -19,7 +34,7 @@ pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), S
     if status.header.member != id {
         return Err(format!("member {} answers at the new address of member {id}", status.header.member));
     }
-    let ours = find(&learn_address(primary), PROBE_TIMEOUT).ok().and_then(|(_, (_, own))| own?.claim.settled);
+    let ours = find(&learn_address(asked), PROBE_TIMEOUT).ok().and_then(|(_, (_, own))| own?.claim.settled);
     let theirs = announcement.and_then(|own| own.claim.settled);
     if let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) {
         return Err(format!(

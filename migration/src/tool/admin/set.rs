@@ -141,6 +141,20 @@ impl Set {
         Some((newest.header.member, newest.header.decree))
     }
 
+    /// The primary of a set in which only legacy members answer: the one that says so, while a majority is its secondary or itself.
+    fn primary_of_legacy_set(&self) -> Option<(MemberId, Decree)> {
+        let statuses =
+            for_all(&self.members.nodes, |node| self.legacy_status(node.id).ok_or_else(String::new));
+        let current =
+            || statuses.iter().flatten().filter(|status| status.header.configuration >= self.configuration);
+        let works = |id| {
+            current().any(|status| status.header.member == id && matches!(status.state, PRIMARY | SECONDARY))
+        };
+        let primary =
+            current().filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
+        self.members.has_majority(works).then_some((primary.header.member, primary.header.decree))
+    }
+
     pub(super) const fn named(&self) -> MemberId {
         self.named.id()
     }
@@ -195,7 +209,10 @@ impl Set {
                 set.led = primary.id();
                 return Ok(Step::Done(Primary::Ours(Box::new(primary.clone()))));
             }
-            if let Some((id, accepted)) = set.legacy_primary(current()) {
+            if let Some((id, accepted)) = set
+                .legacy_primary(current())
+                .or_else(|| all.values().all(Result::is_err).then(|| set.primary_of_legacy_set())?)
+            {
                 return Ok(Step::Done(Primary::Legacy(id, accepted)));
             }
             let is_silent = |contact: &Contact| {
@@ -203,6 +220,9 @@ impl Set {
             };
             Ok(Step::Waits(match current().find_map(is_silent) {
                 Some((id, why)) => format!("the primary is member {id}: {why}"),
+                None if all.values().all(Result::is_err) => {
+                    "no member takes commands, and none says yet that it leads".to_owned()
+                }
                 None => "the set has no primary; `rsl member list` says why".to_owned(),
             }))
         })

@@ -4,11 +4,13 @@ use std::io::IsTerminal as _;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::node::is_met;
+use rsl_core::types::MemberSet;
 use rsl_core::wire::Obstacle;
 use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
 
 use super::contact::{Contact, Unanswered};
-use super::set::{Set, Step};
+use super::relocate::check_moves;
+use super::set::{Set, Step, under_legacy};
 
 /// Submits the edit as a wish, and returns when the members match it.
 pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
@@ -39,8 +41,10 @@ fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle) -> Step<T> {
 }
 
 /// A member that accepts a wish from this machine. The named member comes first, because it may have a local socket.
-fn entrance(set: &mut Set) -> Option<Contact> {
-    let takes_it = |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some();
+fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
+    let knows_it = |member: &Contact| *edit != Edit::Cancel || !member.is_before_1_2();
+    let takes_it =
+        |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some() && knows_it(member);
     let named = set.contact(set.named()).ok().filter(|named| named.said.members.contains(named.id()));
     let follows = |member: &Contact| !member.said.primary.is_empty() && member.said.unready.is_empty();
     named.filter(|named| follows(named) && takes_it(named)).or_else(|| {
@@ -54,7 +58,10 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     let mut is_repeated = false;
     set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
-        let Some(member) = entrance(set) else {
+        let Some(member) = entrance(set, edit) else {
+            if *edit == Edit::Cancel && entrance(set, &Edit::Set(Vec::new())).is_some() {
+                return Err("the members that take commands from here run release 1.1.0: state the earlier members with `rsl member set`".to_owned());
+            }
             // No member accepts the wish. The primary's refusal tells the operator what is missing.
             let refusal = (!is_repeated).then(|| set.primary()?.entrance_for(&request)).transpose()?;
             return Ok(Step::Waits(
@@ -63,6 +70,9 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                     .to_owned(),
             ));
         };
+        if member.is_before_1_2() {
+            check_moves(set, edit, member.id())?;
+        }
         let answer = member.ask(&request);
         is_repeated = true;
         match answer {
@@ -78,12 +88,16 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
 
 pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     match (obstacle, edit) {
-        (Obstacle::NoMajority(_), _) => format!("{obstacle} (--force makes the change all the same)"),
-        (Obstacle::EarlierRelease(_), Edit::Add(_)) => {
-            format!("{obstacle} (--voting adds it with its vote at once)")
+        (Obstacle::NoMajority(_) | Obstacle::Apart(_), _) => {
+            format!("{obstacle} (--force makes the change all the same)")
         }
-        (Obstacle::EarlierPrimary(_), _) => {
-            format!("{obstacle}: upgrade it, or make an upgraded member the primary with `rsl transfer`")
+        (Obstacle::EarlierRelease(_), Edit::Add(_) | Edit::Set(_)) => format!(
+            "{obstacle}. So a new member votes at once: first remove the members that are down, and then add one member at a time with \
+             `rsl member add --voting`"
+        ),
+        (Obstacle::EarlierRelease(_), _) => format!("{obstacle}: swap it to this release first"),
+        (Obstacle::EarlierPrimary(primary), _) => {
+            format!("{}; then run this command again", under_legacy(*primary))
         }
         _ => obstacle.to_string(),
     }
@@ -91,9 +105,15 @@ pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
 
 fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Result<(), String> {
     let mut source = set.named();
+    // A cancellation has a single step. A list of the earlier voters is one too, and leaves the non-voting members in the set.
+    let voters = MemberSet { nodes: last.members.voters().cloned().collect(), ..MemberSet::default() };
+    let is_cancelled = *edit == Edit::Cancel
+        || (matches!(edit, Edit::Set(_)) && last.wanted.is_none() && is_met(&voters, edit));
     let watched = set.wait(set.timeout, |set| {
         set.learn(last.configuration, &last.members);
-        if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
+        if is_cancelled {
+            return Ok(Step::Done(Ok(())));
+        } else if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
             return Ok(Step::Done(Err(Obstacle::Replaced.to_string())));
         } else if is_met(&last.members, edit) {
             return Ok(Step::Done(Ok(())));
@@ -109,6 +129,6 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         Ok(waits(bar, last.obstacle.as_ref().unwrap_or(&Obstacle::Changing)))
     });
     watched.map_err(|why| {
-        format!("{why}; the set continues by itself, and `rsl member list` shows how far it is")
+        format!("{why}; the set continues by itself: `rsl member list` shows how far it is, and `rsl member cancel` ends the change")
     })?
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::system::{self, Entrance, Listener, Stream};
 use super::{Caller, Requester};
 use crate::learn::{LearnSource, spawn};
+use crate::wire::admin::MAX_REQUEST;
 use crate::wire::admin::{Request, read_frame};
-use crate::wire::learn::MAX_REQUEST;
 
 /// The longest wait for a tool to send or take bytes.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(10);

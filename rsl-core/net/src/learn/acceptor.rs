@@ -75,7 +75,7 @@ impl Client {
                 let size = self
                     .received
                     .first_chunk()
-                    .map(|head| admin::size(head, learn::MAX_REQUEST))
+                    .map(|head| admin::size(head, admin::MAX_REQUEST))
                     .transpose()?;
                 let request = size.and_then(|size| self.received.get(..size)).map(Bytes::copy_from_slice);
                 self.request = request.as_ref().map(admin::Request::decode).transpose()?.map(Request::Tool);

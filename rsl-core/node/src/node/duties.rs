@@ -4,9 +4,10 @@ use std::fmt::Debug;
 use std::net::SocketAddrV4;
 
 use super::context::Context;
+use super::wishes::Lists;
 use super::{Action, Environment, NodeEvent, Order, ServiceStatus, Wish};
 use crate::engine::{ConnectionId, Consensus, Effect, Event, PeerLink, Role, StopReason};
-use crate::types::{Decree, Instant, MemberId};
+use crate::types::{Decree, DirectoryId, Instant, MemberId};
 use crate::wire::admin::{Findings, Wanted};
 
 /// The time and the environment of one turn.
@@ -71,6 +72,8 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
     fn trouble(&self, _: &Context<C>) -> Trouble { Trouble::default() }
     /// The features that a member announced last.
     fn features_of(&self, _: MemberId) -> Option<u64> { None }
+    /// The directory with which a member has last run at its address.
+    fn directory_of(&self, _: MemberId) -> Option<DirectoryId> { None }
     fn known_connections(&self) -> Vec<ConnectionId> { Vec::new() }
     /// Whether a checkpoint may be copied from this peer.
     fn is_source(&self, _: MemberId) -> bool { true }
@@ -81,7 +84,7 @@ pub(crate) trait Duties<C: Consensus>: Debug + Send {
     fn take_order(&mut self, _: &mut Context<C>, _: Instant, _: Order) -> Result<(), String> { Err(NO_SERVICE.to_owned()) }
     fn take_wish(&mut self, _: Instant, _: Wish) {}
     fn has_open_wishes(&self) -> bool { false }
-    fn wanted(&self, cx: &Context<C>, _: Instant) -> Wanted { super::wishes::without_obstacle(&cx.core.status()) }
+    fn wanted(&self, cx: &Context<C>, _: Instant) -> Wanted { Lists::of(&cx.state.configuration.lock()).shown(None) }
 }
 
 /// The refusal of an order that needs a `Replicated`.

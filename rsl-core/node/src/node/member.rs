@@ -22,7 +22,7 @@ use crate::engine::{
 use crate::files::Schedule;
 use crate::format::{DirectoryRecord, Repair, Subject};
 use crate::start::Started;
-use crate::types::{Configuration, Decree, Instant, MemberId};
+use crate::types::{Configuration, Decree, DirectoryId, Instant, MemberId};
 use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
 
@@ -82,6 +82,7 @@ impl Member {
         cx.events.extend(differs.then_some(Event::Differs));
         actions.push(identity.announce(&cx.core));
         started.is_vouched.then(|| FileWatch::take_vouch(cx));
+        let (own, incarnation) = (cx.settings.engine.member, identity.machine.announcement().incarnation);
         Member {
             identity,
             refusals: Refusals::default(),
@@ -89,7 +90,7 @@ impl Member {
             links: Links::new(cx.settings.engine.election_delay),
             inviters: Inviters::default(),
             service: Service::new(started),
-            wishes: Wishes::default(),
+            wishes: Wishes::new(own, &started.recovered.voting_configuration, incarnation, now),
             pipelining: PipeliningSwitch::new(&cx.settings),
             founding: Founding::default(),
             file_watch: FileWatch::default(),
@@ -153,7 +154,7 @@ impl Member {
         self.identity.enter(&cx.core, configuration, actions);
         self.refusals.enter(&configuration.members);
         self.summaries.enter(&configuration.members);
-        self.wishes.enter(now, &configuration.members);
+        self.wishes.enter(now, configuration);
         self.service.note_news();
         self.links.enter(configuration, cx.settings.engine.member);
         self.links.agree_on_limit(cx, now);
@@ -383,6 +384,10 @@ impl<C: Consensus> Duties<C> for Member {
 
     fn features_of(&self, member: MemberId) -> Option<u64> {
         self.identity.features_of(member)
+    }
+
+    fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
+        self.identity.machine.directory_of(member)
     }
 
     fn known_connections(&self) -> Vec<ConnectionId> {

@@ -46,7 +46,7 @@ use self::member::Member;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::Mark;
 pub use self::service::{Order, ServiceStatus};
-pub use self::wishes::{CookieMaker, Wish, WishState, is_met, named_by};
+pub use self::wishes::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_same_place, named_by};
 use crate::engine::{Command, Consensus, Event, Output, Parameters, Restart, StopReason};
 use crate::shared::NodeState;
 use crate::start::Started;

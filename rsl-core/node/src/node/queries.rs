@@ -3,11 +3,13 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, readiness};
+use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, is_same_place, readiness};
+use crate::changes::{Change, ChangeRefused};
 use crate::engine::{Absence, ConnectionId, Consensus, Event, PeerLink, Probe};
+use crate::shared::Refused;
 use crate::types::{Instant, MemberId, MemberSet, Node};
-use crate::wire::Message;
-use crate::wire::admin::{Findings, Wanted};
+use crate::wire::admin::{Edit, Findings, Wanted};
+use crate::wire::{Message, Standing};
 
 impl<C: Consensus> ReplicaNode<C> {
     /// The engine, for its status.
@@ -86,7 +88,39 @@ impl<C: Consensus> ReplicaNode<C> {
         self.duties.take_order(&mut self.cx, now, order)
     }
 
-    /// Accepts an operator's request for other members.
+    /// The first step of a wish: the members that have to answer at the addresses that the edit gives them.
+    ///
+    /// # Errors
+    /// When the edit cannot be right in any set.
+    pub fn questions_for(&self, now: Instant, edit: &Edit, is_forced: bool) -> Result<Change, ChangeRefused> {
+        let (Wanted { configuration, members, wanted, .. }, version) =
+            (self.wanted(now), self.cx.core.version());
+        let has = |node: &Node| wanted.iter().chain([&members]).any(|list| list.contains(node.id));
+        let mut nodes = match edit {
+            Edit::Set(nodes) => nodes.clone(),
+            // The judge says what is wrong with an edit that names the wrong member.
+            Edit::Add(node) if !members.contains(node.id) => vec![node.clone()],
+            Edit::Move(node) if has(node) => vec![node.clone()],
+            _ => Vec::new(),
+        };
+        if !version.has_configuration() {
+            return Err(Refused::InvalidParameter.into());
+        } else if !nodes.is_empty() {
+            check_list(&nodes).map_err(ChangeRefused::Edit)?;
+            MemberSet { nodes: nodes.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
+                .verify(version)?;
+        }
+        nodes.retain(|node| {
+            !wanted
+                .iter()
+                .chain([&members])
+                .filter_map(|list| list.get(node.id))
+                .any(|known| is_same_place(known, node))
+        });
+        Ok(Change::for_wish(configuration, members.into(), nodes, is_forced))
+    }
+
+    /// Accepts an operator's request for other members, after the review of its [questions](Self::questions_for).
     pub fn wish(&mut self, now: Instant, wish: Wish) {
         self.duties.take_wish(now, wish);
     }
@@ -135,14 +169,10 @@ impl<C: Consensus> ReplicaNode<C> {
         let own = *self.cx.state.set_identity.lock();
         let features = |node: &Node| Some((node.id, self.duties.features_of(node.id)?));
         *self.cx.state.features.lock() = members.nodes.iter().filter_map(features).collect();
-        let mut strangers = Vec::new();
         for (member, probe) in probes {
             match probe {
                 // A member of another set may have taken the address.
-                Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {
-                    strangers
-                        .extend(Some(*member).filter(|id| own.is_some() && self.cx.members.contains(*id)));
-                }
+                Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {}
                 Some((answer, _)) if answer.header.member == *member => {
                     self.cx.events.push(Event::Newcomer(Box::new(*answer)))
                 }
@@ -152,11 +182,34 @@ impl<C: Consensus> ReplicaNode<C> {
             }
         }
         let mut absent = self.cx.core.absent_from(members, probes);
-        absent.retain(|(member, _)| !strangers.contains(member));
-        absent.extend(strangers.into_iter().map(|member| (member, Absence::OtherSet)));
+        for (member, why) in
+            probes.iter().filter_map(|probe| Some((probe.0, self.impostor(members.get(probe.0)?, probe)?)))
+        {
+            absent.retain(|(other, _)| *other != member);
+            absent.push((member, why));
+        }
         // The application is notified of a checkpoint before the engine is, and may add a member at once.
         absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.cx.files.checkpoints().saved == 0);
         absent
+    }
+
+    /// Whether the replica that answers for a present member at its proposed address is not that member. Only a voter needs its directory.
+    fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
+        let (known, own) = (self.cx.members.get(*member)?, *self.cx.state.set_identity.lock());
+        let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
+        let has_its_directory = match (word, self.duties.directory_of(*member)) {
+            (Some(word), Some(directory)) => word.directory == directory,
+            _ => {
+                status.header.configuration > 0
+                    && word.is_none_or(|word| word.standing != Some(Standing::InDoubt))
+            }
+        };
+        if own.zip(word.and_then(|word| word.claim.settled)).is_some_and(|(own, theirs)| own != theirs) {
+            Some(Absence::OtherSet)
+        } else {
+            (known.is_voting() && !is_same_place(known, proposed) && !has_its_directory)
+                .then_some(Absence::OtherDirectory)
+        }
     }
 
     /// The introductions that new directories among the proposed members need before the change. `None`: ask again after the next turn.

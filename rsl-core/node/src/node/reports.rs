@@ -8,7 +8,7 @@ use super::right_to_vote::differences::{Difference, Finding};
 use crate::engine::Report;
 use crate::format::Subject;
 use crate::types::{Instant, LogLimit, MemberId, TopicLimits};
-use crate::wire::Refusal;
+use crate::wire::{Obstacle, Refusal};
 
 /// Logs reports of the engine.
 #[derive(Debug, Default)]
@@ -53,6 +53,16 @@ impl Reports {
                 alert = true,
                 see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
                 "member {member} runs the legacy library or an earlier release: it {obstacles}. Start it with this release"
+            );
+        }
+    }
+
+    pub(super) fn tell_unfinished_change(&mut self, now: Instant, obstacle: &Obstacle) {
+        if self.said.allows(now, ("unfinished change", MemberId::EMPTY)).is_some() {
+            tracing::error!(
+                alert = true,
+                see = "docs/RECOVERY.md#a-change-of-the-members-does-not-end",
+                "a change of the members is unfinished, and waits: {obstacle}"
             );
         }
     }

@@ -6,7 +6,7 @@ mod quorum_check;
 mod timer;
 mod traffic;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::candidacy::Candidate;
@@ -62,6 +62,8 @@ pub(super) struct Leadership {
     failed_at: Option<Instant>,
     /// Since its own last election, this replica has refused a candidate whose log is older than its own.
     has_refused: bool,
+    /// When each voter has last answered, since that failure.
+    answered_at: BTreeMap<MemberId, Instant>,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
     status_round_at: Option<Instant>,
@@ -128,10 +130,15 @@ impl Leadership {
     }
 
     /// Whether it leaves the election to the others: until their timers have run out, and then while a majority has not been able to
-    /// fetch what it has proposed. A member that cannot deliver an entry would otherwise win with it again and again [V7-57].
+    /// fetch what it has proposed. A member that cannot deliver an entry would otherwise win with it again and again. That longer wait
+    /// helps only while the others are a majority without it [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
-        let pause =
-            2 * cx.majority_timeout() * if is_alone_ahead && !self.has_refused { MOST_PAUSES } else { 1 };
+        let shortest = 2 * cx.majority_timeout();
+        let answers = |member: &MemberId| {
+            self.answered_at.get(member).is_some_and(|at| cx.now.since(*at) < shortest + cx.election_delay)
+        };
+        let is_needed = self.has_refused || cx.voters().filter(answers).count() <= cx.others_needed();
+        let pause = shortest * if is_alone_ahead && !is_needed { MOST_PAUSES } else { 1 };
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 

@@ -90,12 +90,16 @@ pub enum Absence {
     OtherMember(MemberId),
     /// It takes packets on this port, and the proposal names another.
     OtherPort(u16),
-    /// It works in another set.
+    /// It belongs to another set.
     OtherSet,
     /// It is a member, and has acknowledged no vote lately.
     NotFollowing,
     /// It is new, and the primary has no checkpoint to start it from.
     NoCheckpoint,
+    /// It is a voter with a new address, and the replica there has another directory.
+    OtherDirectory,
+    /// It has a new address, and another process answers at the old one.
+    Twice,
 }
 
 impl fmt::Display for Absence {
@@ -106,7 +110,14 @@ impl fmt::Display for Absence {
             }
             Absence::OtherMember(other) => write!(f, "has the address of member {other}"),
             Absence::OtherPort(port) => write!(f, "takes packets on port {port}: correct its address"),
-            Absence::OtherSet => f.write_str("works in another set"),
+            Absence::OtherSet => f.write_str("belongs to another set"),
+            Absence::OtherDirectory => f.write_str(
+                "does not have its directory at the new address: move the directory there, or give the new machine an id of its own",
+            ),
+            Absence::Twice => f.write_str(
+                "still runs at its old address. A copy of its directory lacks what it has acknowledged since: stop both replicas, move \
+                 the directory again, and start only the new one",
+            ),
             Absence::NotFollowing => f.write_str("has acknowledged no vote lately"),
             Absence::NoCheckpoint => f.write_str("needs a checkpoint to start from: take one first"),
         }

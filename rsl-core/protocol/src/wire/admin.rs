@@ -15,6 +15,10 @@ use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
 /// The size of the magic and the length.
 pub const HEAD: usize = 12;
+/// The most members in a list of wanted ones.
+pub const MAX_LISTED: usize = 64;
+/// The longest request. It holds so many members with the longest host names.
+pub const MAX_REQUEST: u32 = 32 << 10;
 /// The longest answer: the description of the largest set.
 pub const MAX_ANSWER: u32 = 32 << 20;
 /// What the source of a [`Request::Copy`] sends while it has nothing else: before its answer, and between the pieces of a state.
@@ -80,7 +84,7 @@ pub enum Request {
     Wish {
         /// What changes.
         edit: Edit,
-        /// It was sent before, so it may be fulfilled already.
+        /// An earlier attempt has had no result, so it may be fulfilled already.
         is_repeated: bool,
     },
     /// Answers with [`Wanted`]. It needs no permission, like [`Describe`](Request::Describe).
@@ -105,6 +109,8 @@ pub enum Edit {
     Move(Node),
     /// Makes these the members.
     Set(Vec<Node>),
+    /// Ends an unfinished change, and returns to the members from before it. Only a [`Request::Wish`] has it.
+    Cancel,
 }
 
 /// What a replica answers.
@@ -136,7 +142,7 @@ pub enum Answer {
 bodies! {
     /// The members of a set, and the ones that an operator wants.
     pub struct Wanted {
-        /// The number of the configuration that the replica has executed.
+        /// The number of the newest configuration that the replica knows.
         pub configuration: u32,
         /// The members of that.
         pub members: MemberSet,
@@ -269,6 +275,7 @@ impl Edit {
             Edit::Demote(_) => 14,
             Edit::Move(_) => 15,
             Edit::Set(_) => 16,
+            Edit::Cancel => 20,
         }
     }
 
@@ -280,6 +287,7 @@ impl Edit {
             }
             Edit::Add(node) | Edit::Move(node) => vec![node.clone()],
             Edit::Set(nodes) => nodes.clone(),
+            Edit::Cancel => return Ok(()),
         };
         encode_member_set(&MemberSet { nodes, cookie: Bytes::new() }, LAYOUT, CookieLimit::Enforced, out)
     }
@@ -294,6 +302,7 @@ impl Edit {
             14 => Edit::Demote(reader.member_id(LAYOUT)?),
             15 => Edit::Move(node(reader)?),
             16 => Edit::Set(nodes(reader)?),
+            20 => Edit::Cancel,
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }

@@ -98,7 +98,7 @@ bodies! {
     /// What the members tell each other several times a second while an operator wants other members [V7-56].
     #[non_exhaustive]
     pub struct MemberNote {
-        /// The number of the configuration that the sender has executed. The other fields hold for that.
+        /// The number of the sender's configuration. The other fields hold for that.
         pub configuration: u32,
         /// The sender may vote, and has applied nearly everything.
         pub is_ready: bool,
@@ -110,6 +110,22 @@ bodies! {
         pub obstacle: Option<Obstacle>,
         /// The member whose offer that is, unless it is the recorded wish.
         pub obstacle_of: Option<MemberId>,
+        /// Release 1.1.0 sends none.
+        pub echo: Option<Echo>,
+    }
+
+    /// What a note says about the notes of the others. It stands inside another body, so it cannot grow.
+    pub struct Echo {
+        /// The number of this note. It rises by one, from a random number at the start of the process.
+        pub round: u64,
+        /// The owner of the ballot that the sender has promised.
+        pub promised: MemberId,
+        /// Its application has a state, or needs no copy of one.
+        pub has_state: bool,
+        /// The members whose notes arrive, each with its last round.
+        pub heard: Vec<(MemberId, u64)>,
+        /// From the primary: rounds after which a majority has followed it in this configuration, with no change under way.
+        pub confirmed: Vec<(MemberId, u64)>,
     }
 
     /// The members that a caller wants. It stands inside another body, so it cannot grow.

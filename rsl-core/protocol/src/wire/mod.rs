@@ -47,8 +47,8 @@ mod wish;
 pub use announcement::{Announcement, LaneAddress, Standing};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{
-    BatchId, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport, Summary,
-    WishOffer,
+    BatchId, Echo, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport,
+    Summary, WishOffer,
 };
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
 pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};

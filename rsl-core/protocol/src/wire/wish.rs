@@ -19,7 +19,14 @@ impl MemberSet {
     /// These members as the configuration `number`, with a wish for others. `None` if the cookie has no room for that.
     #[must_use]
     pub fn with_wish(&self, number: u32, wanted: &[Node]) -> Option<MemberSet> {
-        let wanted = encoded(wanted);
+        self.with_wish_from(number, wanted, self)
+    }
+
+    /// Like [`with_wish`](Self::with_wish), and notes which of these members the set did not have `before` the wish.
+    #[must_use]
+    pub fn with_wish_from(&self, number: u32, wanted: &[Node], before: &MemberSet) -> Option<MemberSet> {
+        let added: Vec<u8> = self.nodes.iter().map(|node| u8::from(!before.contains(node.id))).collect();
+        let wanted = [&encoded(wanted)[..], if added.contains(&1) { &added } else { &[] }].concat();
         let (sum, length) = (self.seal(number, &wanted), u32::try_from(wanted.len()).ok()?);
         let cookie = [&self.cookie[..], &wanted, &length.to_le_bytes(), &sum.to_le_bytes(), MAGIC].concat();
         (cookie.len() <= MAX_MEMBER_SET_COOKIE)
@@ -42,9 +49,24 @@ impl MemberSet {
     /// The wanted members, if these are the configuration `number`. A wish is void when a tool has put the cookie elsewhere.
     #[must_use]
     pub fn wish(&self, number: u32) -> Option<MemberSet> {
-        let (cookie, wanted, _) =
-            self.split_cookie().filter(|(_, wanted, sum)| *sum == self.seal(number, wanted))?;
-        Some(MemberSet { cookie, ..MemberSet::read(&mut Reader::new(&wanted)).ok()? })
+        self.read_wish(number).map(|(wanted, _)| wanted)
+    }
+
+    /// These members without those that their [wish](Self::wish) has added. Release 1.1.0 does not note that, so all stay.
+    #[must_use]
+    pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
+        let (wanted, added) = self.read_wish(number)?;
+        let earlier = self.nodes.iter().enumerate().filter(|(place, _)| added.get(*place) != Some(&1));
+        Some(MemberSet { nodes: earlier.map(|(_, node)| node.clone()).collect(), cookie: wanted.cookie })
+    }
+
+    /// The wanted members, and the bytes after them.
+    fn read_wish(&self, number: u32) -> Option<(MemberSet, Bytes)> {
+        let (cookie, wish, _) =
+            self.split_cookie().filter(|(_, wish, sum)| *sum == self.seal(number, wish))?;
+        let mut reader = Reader::new(&wish);
+        let wanted = MemberSet { cookie, ..MemberSet::read(&mut reader).ok()? };
+        Some((wanted, wish.slice(reader.offset()..)))
     }
 
     fn split_cookie(&self) -> Option<(Bytes, Bytes, u64)> {
@@ -117,6 +139,8 @@ pub enum Obstacle {
     EarlierPrimary(MemberId),
     /// A later wish, or a forced change, has taken its place.
     Replaced,
+    /// These members follow the primary, but none of them is in touch with a majority of the new voters.
+    Apart(Vec<MemberId>),
 }
 
 impl fmt::Display for Obstacle {
@@ -142,6 +166,11 @@ impl fmt::Display for Obstacle {
             Obstacle::EarlierRelease(ids) => write!(f, "{}, which does not know non-voting members", each(ids, EARLIER)),
             Obstacle::EarlierPrimary(id) => write!(f, "the primary, member {id}, {EARLIER}"),
             Obstacle::Replaced => f.write_str("another change of the members has taken the place of this one"),
+            Obstacle::Apart(ids) => write!(
+                f,
+                "the new set could elect no primary: the members {} do not hear each other. Check their firewalls and host names",
+                ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+            ),
         }
     }
 }
@@ -166,6 +195,7 @@ impl Field for Obstacle {
             5 => Obstacle::EarlierRelease(ids),
             6 => Obstacle::EarlierPrimary(ids.first().copied().unwrap_or(MemberId::EMPTY)),
             7 => Obstacle::Replaced,
+            8 => Obstacle::Apart(ids),
             _ => Obstacle::Changing,
         })
     }
@@ -182,6 +212,7 @@ impl Obstacle {
             Obstacle::EarlierRelease(ids) => (5, ids.clone()),
             Obstacle::EarlierPrimary(id) => (6, vec![*id]),
             Obstacle::Replaced => (7, Vec::new()),
+            Obstacle::Apart(ids) => (8, ids.clone()),
         }
     }
 }
@@ -208,6 +239,9 @@ mod tests {
         let (present, wanted) = (set(&[1, 2, 4], "own"), set(&[1, 4], "own"));
         let recorded = present.with_wish(5, &wanted.nodes).unwrap();
         assert_eq!((recorded.wish(5), recorded.without_wish()), (Some(wanted), Some(present.clone())));
+        let noted = present.with_wish_from(5, &set(&[1, 4], "").nodes, &set(&[1, 2], "")).unwrap();
+        assert_eq!((noted.wish(5), noted.before_wish(5)), (recorded.wish(5), Some(set(&[1, 2], "own"))));
+        assert_eq!(recorded.before_wish(5).as_ref(), Some(&present));
         let moved = MemberSet { nodes: set(&[7], "").nodes, ..recorded.clone() };
         assert_eq!(
             [recorded.wish(6), moved.wish(5), present.wish(5), present.without_wish()],

@@ -38,6 +38,7 @@ impl World<'_> {
 
     pub(crate) fn watch_recovery(&mut self, Recovery { stage, since, copied }: Recovery) -> Check {
         self.empty_misled_directories()?;
+        self.follow_addresses()?;
         let lasted = self.now.since(since);
         let limit = self.time_bound(self.counts.copied - copied) + COPY_ALLOWANCE + self.plan.load * 2;
         // A request that was under way when the stage began proves nothing.
@@ -119,8 +120,10 @@ impl World<'_> {
                 && self.follows_set(host)
         };
         let has_majority = |members: &MemberSet| {
-            members
-                .has_majority(|id| (0..self.plan.size()).any(|host| self.id_of(host) == id && is_sound(host)))
+            let is_there = |id| members.get(id).is_some_and(|entry| self.is_at(entry));
+            members.has_majority(|id| {
+                is_there(id) && (0..self.plan.size()).any(|host| self.id_of(host) == id && is_sound(host))
+            })
         };
         let mut open = account.proposed.iter().filter(|(number, _)| *number > account.number);
         // After a restore every member has lost something, and a late one may truthfully tell the others so.
@@ -152,7 +155,12 @@ impl World<'_> {
             }
             return Ok(());
         };
-        let mut waits = false;
+        let mut waits = match self.overdue_wish(primary) {
+            Some(why) if is_overdue => {
+                return Err(Violation::new("wish never ends", format!("{why}: {}", self.describe_nodes())));
+            }
+            why => why.is_some(),
+        };
         for host in 0..self.plan.size() {
             let known = &self.nodes[host];
             let is_member = known.is_used && self.account.members.contains(self.id_of(host));

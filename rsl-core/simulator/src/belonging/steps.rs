@@ -14,6 +14,7 @@ use crate::world::{Check, Event, World};
 use crate::written::Written;
 use rsl_core_protocol::format::IDENTITY_FILE;
 use rsl_core_protocol::types::{Decree, MemberSet, Node};
+use rsl_core_protocol::wire::admin::Edit;
 
 impl World<'_> {
     pub(crate) fn take_step(&mut self, step: &Step) -> Check {
@@ -56,6 +57,14 @@ impl World<'_> {
                 }
             }
             Step::Twin { of, has_same_ip, has_copy } => return self.start_twin(of, has_same_ip, has_copy),
+            Step::ChangeAddress(host) => return self.change_address(host),
+            Step::StateAddress { host, is_of_twin } => return Ok(self.state_address(host, is_of_twin)),
+            Step::ReplaceAll(ref hosts) => {
+                self.put_to_use(hosts);
+                let (pause, nodes) =
+                    (self.rng.millis(0, 1_000), member_set(hosts.iter().copied()).nodes.clone());
+                self.after(pause, Event::Wish(Edit::Set(nodes), None));
+            }
             Step::EndTwin => return Ok(self.retire_twin()),
             Step::Newcomer { host, .. } if self.nodes[host].is_used => return Ok(false),
             Step::Newcomer { host, ref list } => {

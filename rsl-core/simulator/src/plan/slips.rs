@@ -1,9 +1,11 @@
 //! An operator's slips: a few episodes, each a series of steps at random times. `belonging.rs` performs and judges them.
 
+mod episodes;
+
 use std::time::Duration;
 
-use super::{Defaults, Durations, Fault, Plan, Profile, Service, Stop, Weather};
-use crate::disk::Crash;
+use self::episodes::Author;
+use super::{Defaults, Durations, Plan, Profile, Service, Weather};
 use crate::rng::Rng;
 use rsl_core_protocol::engine::{Limits, Settings};
 use rsl_core_protocol::types::ProtocolVersion;
@@ -46,6 +48,15 @@ pub(crate) enum Step {
         has_copy: bool,
     },
     EndTwin,
+    /// A machine restarts at another address.
+    ChangeAddress(usize),
+    /// The operator asks to move a member to the address of its machine, or of its twin.
+    StateAddress {
+        host: usize,
+        is_of_twin: bool,
+    },
+    /// The operator asks for these machines in place of all members.
+    ReplaceAll(Vec<usize>),
     /// A host that nobody has added starts with this list.
     Newcomer {
         host: usize,
@@ -102,6 +113,7 @@ impl Step {
                 | Step::Quiet(_)
                 | Step::Burst { .. }
                 | Step::Change { .. }
+                | Step::ReplaceAll(_)
                 | Step::Snapshot { .. }
         )
     }
@@ -124,9 +136,13 @@ enum Kind {
     LongTail,
     /// A founder is cut off while the set begins, and later meets a wiped member.
     LateFounder,
+    /// A member comes back at another address, perhaps while it is being added.
+    Move,
+    /// All members are replaced by machines that may not reach each other.
+    Replacement,
 }
 
-const SLIPS: [Kind; 10] = [
+const SLIPS: [Kind; 12] = [
     Kind::Twin,
     Kind::Newcomers,
     Kind::OtherList,
@@ -137,6 +153,8 @@ const SLIPS: [Kind; 10] = [
     Kind::Drill,
     Kind::LongTail,
     Kind::LateFounder,
+    Kind::Move,
+    Kind::Replacement,
 ];
 
 impl Plan {
@@ -224,311 +242,5 @@ impl Plan {
         self.faults.append(&mut author.faults);
         self.faults.sort_by_key(|(at, _)| *at);
         self
-    }
-}
-
-/// Draws the steps of episodes before the run, so without knowing what the members will have done by then.
-struct Author {
-    rng: Rng,
-    unit: Duration,
-    founders: usize,
-    first_spare: usize,
-    victim: usize,
-    snapshots: usize,
-    at: Duration,
-    faults: Vec<(Duration, Fault)>,
-}
-
-impl Author {
-    fn units(&mut self, least: u32, most: u32) -> Duration {
-        self.rng.between(self.unit * least, self.unit * most)
-    }
-
-    /// Adds a step between `least` and `most` time units after the previous one.
-    fn then(&mut self, least: u32, most: u32, step: Step) {
-        self.then_fault(least, most, Fault::Step(step));
-    }
-
-    fn then_fault(&mut self, least: u32, most: u32, fault: Fault) {
-        let pause = self.units(least, most);
-        self.at += pause;
-        self.faults.push((self.at, fault));
-    }
-
-    fn kill_primary(&mut self, least: u32, most: u32, down: Duration) {
-        let (node, crash) = (self.founder(), self.rng.pick(&[Crash::Kill, Crash::Kill, Crash::Power]));
-        self.then_fault(
-            least,
-            most,
-            Fault::AtPrimary(Box::new(Fault::Crash { node, crash, fuse: None, down })),
-        );
-    }
-
-    /// Cuts a machine off, and mostly breaks its connections too.
-    fn isolate(&mut self, most: u32, node: usize, lasts: Duration) {
-        self.then_fault(
-            0,
-            most,
-            Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts },
-        );
-        if self.rng.chance(700) {
-            for other in (0..self.founders).filter(|other| *other != node) {
-                self.then_fault(0, 0, Fault::Reset { a: other, b: node, late: false });
-            }
-        }
-    }
-
-    fn founder(&mut self) -> usize {
-        self.rng.index(self.founders)
-    }
-
-    fn change(&mut self, add: Option<usize>, remove: Option<usize>) {
-        self.then(1, 4, Step::Change { add, remove, attempts: 5 });
-    }
-
-    fn episode(&mut self, kind: Kind) {
-        self.at = self.units(4, 20);
-        match kind {
-            Kind::Ordinary => self.ordinary(),
-            Kind::Twin => {
-                let (of, has_same_ip, has_copy) =
-                    (self.founder(), self.rng.chance(600), self.rng.chance(400));
-                self.then(0, 0, Step::Twin { of, has_same_ip, has_copy });
-                self.then(1, 12, Step::EndTwin);
-            }
-            Kind::Newcomers => self.newcomers(),
-            Kind::OtherList => {
-                let (host, share) = (self.founder(), self.rng.pick(&[0, 300, 700]));
-                let list =
-                    (0..self.first_spare + SPARES).filter(|other| *other == host || self.rng.chance(share));
-                let list = list.collect();
-                self.then(0, 0, Step::Relist { host, list });
-                self.then(2, 15, Step::CorrectList(host));
-            }
-            Kind::OldDirectory => self.old_directory(),
-            Kind::Drill => self.drill(),
-            Kind::LongTail => self.long_tail(),
-            Kind::LateFounder => self.late_founder(),
-            Kind::Restore => self.restore(),
-            Kind::Wipe if self.rng.chance(500) => self.wipe_many(),
-            Kind::Wipe => {
-                let host = self.founder();
-                self.lose(host);
-                self.then(0, 3, Step::Start(host));
-            }
-            Kind::SecondSet => {
-                let (size, has_same_ids) = (1 + self.rng.index(3), self.rng.chance(600));
-                let begins = Step::SecondSet { size, has_same_ids, victims: vec![self.victim] };
-                self.faults.push((self.rng.any_scale(self.at / 2), Fault::Step(begins)));
-                if self.rng.chance(500) {
-                    self.then(0, 0, Step::ChangeSecondSet);
-                    self.at += self.unit * 3;
-                }
-                self.then(0, 0, Step::TakeOver);
-                if self.rng.chance(700) {
-                    let host = if self.rng.chance(300) { self.victim } else { self.founder() };
-                    self.lose(host);
-                    self.then(0, 3, Step::Start(host));
-                }
-                self.then(2, 12, Step::GiveBack);
-            }
-        }
-    }
-
-    fn ordinary(&mut self) {
-        let (host, spare, lasts) =
-            (self.founder(), self.first_spare + self.rng.index(SPARES), self.units(0, 5));
-        match self.rng.below(7) {
-            0 | 1 => {
-                self.then(0, 10, Step::Stop(host));
-                self.then(0, 6, Step::Start(host));
-            }
-            2 => self.kill_primary(0, 10, lasts),
-            3 => self.isolate(10, host, lasts),
-            4 => self.then_fault(0, 10, Fault::SaveState),
-            _ => {
-                let (add, remove) =
-                    (self.rng.chance(600).then_some(spare), self.rng.chance(400).then_some(host));
-                self.change(add, remove);
-            }
-        }
-    }
-
-    fn newcomers(&mut self) {
-        let new: Vec<usize> =
-            (self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1, 1, 2])).collect();
-        let certain = self.founder();
-        let old: Vec<usize> =
-            (0..self.founders).filter(|host| *host == certain || self.rng.chance(300)).collect();
-        for &host in &new {
-            self.then(0, 1, Step::Newcomer { host, list: [&old[..], &new].concat() });
-        }
-        if self.rng.chance(500) {
-            old.iter().for_each(|host| self.then(0, 5, Step::Stop(*host)));
-            for &host in if self.rng.chance(500) { &new[..] } else { &[] } {
-                self.then(0, 1, Step::Stop(host));
-                self.then(0, 1, Step::Start(host));
-            }
-            old.iter().for_each(|host| self.then(1, 8, Step::Start(*host)));
-        }
-        if self.rng.chance(400) {
-            new.iter().for_each(|host| self.change(Some(*host), None));
-        }
-    }
-
-    /// The clients pause and the set saves, so that the logs may end at a checkpoint.
-    fn checkpoint_at_rest(&mut self) {
-        self.then(0, 1, Step::Quiet(self.unit * 3));
-        self.then_fault(0, 1, Fault::SaveState);
-        self.at += self.unit;
-    }
-
-    fn snapshot(&mut self, host: usize, number: usize) {
-        let pause = self.rng.chance(250).then(|| self.rng.any_scale(self.unit));
-        self.then(0, 0, Step::Snapshot { host, number, pause });
-    }
-
-    fn old_directory(&mut self) {
-        let (host, number) = (self.founder(), self.snapshots);
-        self.snapshots += 1;
-        if self.rng.chance(200) {
-            self.checkpoint_at_rest();
-        }
-        self.snapshot(host, number);
-        if self.rng.chance(500) {
-            for spare in self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1]) {
-                self.change(Some(spare), None);
-            }
-            for other in
-                (0..if self.rng.chance(500) { self.founders } else { 0 }).filter(|other| *other != host)
-            {
-                self.change(None, Some(other));
-            }
-        }
-        let longest = self.rng.pick(&[4, 15, 15, 80]);
-        let pause = self.rng.millis(0, longest * 1_000);
-        self.at += pause;
-        self.return_on(host, number, 500);
-    }
-
-    /// Puts a snapshot back. With `risk` per 1000, requests have just been acknowledged that only the primary has besides that member.
-    fn return_on(&mut self, host: usize, number: usize, risk: u64) {
-        if self.rng.chance(risk) {
-            // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
-            let (host, lasts) = (self.founder(), self.units(1, 4));
-            self.isolate(0, host, lasts);
-            self.at += lasts;
-            let down = self.units(2, 10);
-            self.kill_primary(0, 0, down);
-        }
-        self.then(0, 0, Step::PutBack { number });
-        self.then(0, 2, Step::Start(host));
-    }
-
-    fn long_tail(&mut self) {
-        let (host, number) = (self.founder(), self.snapshots);
-        self.snapshots += 1;
-        self.then_fault(0, 0, Fault::HandOver { node: host, at_primary: true });
-        self.at += self.unit * 3;
-        let (lasts, count) = (self.units(3, 6), self.rng.pick(&[10, 100, 300]));
-        self.isolate(0, host, lasts);
-        self.then(0, 0, Step::Burst { host, count });
-        self.then(1, 2, Step::Snapshot { host, number, pause: None });
-        let pause = lasts + self.rng.millis(0, 20_000);
-        self.at += pause;
-        self.return_on(host, number, 800);
-    }
-
-    fn late_founder(&mut self) {
-        let late = self.founder();
-        let wiped = (late + 1 + self.rng.index(self.founders - 1)) % self.founders;
-        self.at = self.rng.between(Duration::ZERO, self.unit * 4);
-        let lasts = self.units(6, 15);
-        if self.rng.chance(500) {
-            self.isolate(0, late, lasts);
-        } else {
-            self.then(0, 0, Step::Stop(late));
-        }
-        self.at += lasts;
-        let away: Vec<usize> =
-            (0..self.founders).filter(|host| ![late, wiped].contains(host) && self.rng.chance(900)).collect();
-        away.iter().for_each(|host| self.then(0, 0, Step::Stop(*host)));
-        self.then(0, 0, Step::Wipe { host: wiped, is_listed: true });
-        [late, wiped].into_iter().for_each(|host| self.then(0, 1, Step::Start(host)));
-        away.iter().for_each(|host| self.then(2, 10, Step::Start(*host)));
-    }
-
-    fn drill(&mut self) {
-        let victims: Vec<usize> =
-            (self.first_spare..self.first_spare + self.rng.pick(&[1, 2, 2, 3])).collect();
-        let (size, has_same_ids) = (victims.len(), self.rng.chance(700));
-        self.then(0, 0, Step::SecondSet { size, has_same_ids, victims: victims.clone() });
-        for &host in &victims {
-            self.change(Some(host), None);
-            self.at += self.unit * 3;
-        }
-        self.then(2, 8, Step::TakeOver);
-        if self.rng.chance(300) {
-            self.then(2, 12, Step::GiveBack);
-        }
-    }
-
-    fn restore(&mut self) {
-        let (first, hosts, apart) = (self.snapshots, self.first_spare + SPARES, self.rng.pick(&[0, 2, 6, 6]));
-        self.snapshots += hosts;
-        for host in 0..hosts {
-            if host < self.founders {
-                let pause = self.units(0, apart);
-                self.at += pause;
-                if self.rng.chance(if host + 1 == self.founders { 600 } else { 100 }) {
-                    self.checkpoint_at_rest();
-                }
-            }
-            self.snapshot(host, first + host);
-        }
-        self.then(1, 6, Step::RestoreAll { first });
-        let restored = self.at;
-        for host in 0..hosts {
-            // The machine with the newest snapshot often starts late, because the others can then contradict its history.
-            let is_late = self.rng.chance(if host + 1 == self.founders { 700 } else { 150 });
-            let boots = restored + self.units(0, if is_late { 25 } else { 1 });
-            self.faults.push((boots, Fault::Step(Step::Start(host))));
-            self.at = self.at.max(boots);
-        }
-        if self.rng.chance(500) {
-            let down = self.units(2, 10);
-            self.kill_primary(1, 10, down);
-        }
-    }
-
-    fn lose(&mut self, host: usize) {
-        let is_listed = self.rng.chance(600);
-        let step = if self.rng.chance(650) {
-            Step::Wipe { host, is_listed }
-        } else {
-            Step::DamageIdentity { host, is_listed }
-        };
-        self.then(0, 2, step);
-    }
-
-    /// One member is stopped for maintenance, and most of the others lose their directories meanwhile.
-    fn wipe_many(&mut self) {
-        let (stale, is_listed) = (self.founder(), self.rng.chance(400));
-        if self.rng.chance(600) {
-            self.change(None, None);
-            self.at += self.unit * 3;
-        }
-        if self.rng.chance(700) {
-            self.checkpoint_at_rest();
-        }
-        self.then(0, 1, Step::Stop(stale));
-        let pause = self.units(1, 6);
-        self.at += pause;
-        for host in (0..self.founders).filter(|host| *host != stale) {
-            if self.rng.chance(900) {
-                self.then(0, 0, Step::Wipe { host, is_listed });
-            }
-        }
-        (0..self.founders).for_each(|host| self.then(0, 2, Step::Start(host)));
     }
 }

@@ -85,6 +85,7 @@ fn change(edit: &Edit) -> String {
         Edit::Promote(id) => format!("promote member {id:?}"),
         Edit::Demote(id) => format!("demote member {id:?}"),
         Edit::Remove(id) => format!("remove member {id:?}"),
+        Edit::Cancel => "cancel the change of the members".to_owned(),
         other => format!("do {other:?}"),
     }
 }

@@ -129,7 +129,9 @@ impl Administration {
         let answer = match request {
             Request::Wish { edit, is_repeated } => self.wish(edit, *is_repeated),
             Request::Change { edit, force: true } => self.change(edit, Check::Nothing),
-            Request::Change { edit: edit @ Edit::Move(_), .. } => self.change(edit, Check::Moved),
+            Request::Change { edit: edit @ (Edit::Move(_) | Edit::Set(_)), .. } => {
+                self.change(edit, Check::Moved)
+            }
             Request::Change { edit, .. } => self.change(edit, Check::Newcomers),
             Request::Transfer(member) if self.replica.is_primary() || *member == shared.node.id => {
                 self.replica.hand_over_to(*member);
@@ -241,6 +243,8 @@ impl Administration {
                 return failed(format_args!("{why} (--force makes the change all the same)"));
             }
             Err(ChangeRefused::Refused(Refused::InvalidParameter)) => return failed(NO_CHANGES),
+            // The replica may be restarting in place.
+            Err(ChangeRefused::Refused(Refused::ShuttingDown)) => return Answer::Waits(Obstacle::NoPrimary),
             Err(why) => return failed(why),
             Ok(()) => {}
         }

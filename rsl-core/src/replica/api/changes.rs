@@ -95,6 +95,7 @@ impl Replica {
             };
             let probes = self.probe(&change, &shared);
             change.review(&shared, probes.clone(), introduce)?;
+            Replica::check_old_addresses(&change, &shared, &probes)?;
             let told = self.deliver_introductions(&change, &shared);
             change
                 .without_untold(&probes, &told)
@@ -109,6 +110,17 @@ impl Replica {
         let own = shared.config.local_ip(&shared.node);
         let is_apart = |node: &Node| Some((node.id, literal_address(node).filter(|ip| !reaches(own, *ip))?));
         change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
+    }
+
+    /// Asks who answers at the old addresses of the members that move. `probes` are the answers at the new ones.
+    pub(super) fn check_old_addresses(
+        change: &Change,
+        shared: &Shared,
+        probes: &[Probe],
+    ) -> Result<(), ChangeRefused> {
+        let question = Engine::question_for_newcomers(shared.progress.version());
+        let asked = change.left_behind().map(|node| (node, question.clone()));
+        Change::review_moves(probes, &Replica::ask_all(change, shared, asked.collect()))
     }
 
     /// Asks the proposed members at once, as far as the change needs that.

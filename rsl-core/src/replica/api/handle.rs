@@ -360,7 +360,8 @@ impl Replica {
         let shared = self.shared();
         let configuration = shared.configuration.lock();
         let members = &configuration.members;
-        (configuration.number, members.without_wish().map_or_else(|| Arc::clone(members), Arc::new))
+        let plain = members.without_wish().filter(|_| shared.models_legacy.get().is_none());
+        (configuration.number, plain.map_or_else(|| Arc::clone(members), Arc::new))
     }
 
     /// The identity of the replica set. All members have the same identity, and every other set has another one.

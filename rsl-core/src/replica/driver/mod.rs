@@ -241,6 +241,9 @@ impl<C: Consensus> Driver<C> {
                 drop(done.send(self.node.introduce(&members, &probes)))
             }
             LoopMessage::Introductions(asker) => self.callers.introductions.push(asker),
+            LoopMessage::Questions(edit, is_forced, asker) => {
+                drop(asker.send(self.node.questions_for(self.shared.clock.now(), &edit, is_forced)))
+            }
             LoopMessage::Wish(wish) => self.node.wish(self.shared.clock.now(), wish),
             LoopMessage::Wanted(asker) => drop(asker.send(self.node.wanted(self.shared.clock.now()))),
             LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.heard_links()))),
@@ -288,6 +291,7 @@ impl<C: Consensus> Driver<C> {
             differs: self.node.has_other_history(),
             service: self.node.service_status(now),
             has_lost_files: self.node.has_lost_files(),
+            has_unfinished_change: self.node.wanted(now).wanted.is_some(),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),
             net: self.net.stats(),

@@ -10,7 +10,8 @@ use crate::types::{Configuration, Instant, LogLimit, MemberId, Node};
 
 /// The advice to the operator.
 const ADVICE: &str = "let the host name in its entry resolve to the new address, or put that into the entry with a configuration \
-                      change (`rsl member move`, or ChangeConfiguration). Behind a proxy or NAT, use TLS and set \
+                      change (`rsl member move`, or ChangeConfiguration). If a majority has moved, there is no primary for that: stop all \
+                      members, and run `rsl convert DIR --members LIST` with the new addresses on each directory. Behind a proxy or NAT, use TLS and set \
                       known_by_certificate (see docs/RECOVERY.md#a-member-has-moved)";
 
 /// The time for resolving a name and for peers to connect, before anything is reported.

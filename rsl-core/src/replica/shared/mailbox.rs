@@ -65,6 +65,12 @@ pub(crate) enum LoopMessage {
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
     /// The channel for what the new directories among them have to be told, once that is known.
     Introductions(Sender<Vec<(MemberId, Message)>>),
+    /// The edit of a wish, whether it is forced, and the channel for the members that have to answer first.
+    Questions(
+        crate::wire::admin::Edit,
+        bool,
+        Sender<Result<crate::node::Change, crate::node::ChangeRefused>>,
+    ),
     /// An operator wants other members.
     Wish(crate::node::Wish),
     /// A request for the wanted members.

@@ -76,6 +76,8 @@ pub(crate) struct LoopReading {
     pub(crate) service: Option<crate::node::ServiceStatus>,
     /// Files that a restart needs were deleted.
     pub(crate) has_lost_files: bool,
+    /// The configuration records other wanted members.
+    pub(crate) has_unfinished_change: bool,
     /// For how long the oldest chosen decree has waited for the end of its execution.
     pub(crate) execution_lag: Duration,
     pub(crate) health: Vec<PeerHealth>,

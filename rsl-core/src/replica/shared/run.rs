@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) given_dir: std::path::PathBuf,
     /// A path that leads to the member directory wherever that moves.
     pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
+    /// Set if the core models the legacy library, which shows its application the whole cookie of a configuration.
+    pub(crate) models_legacy: std::sync::OnceLock<()>,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
     pub(crate) tls: Tls,
@@ -208,6 +210,7 @@ impl Shared {
             vote_payload: AtomicU64::new(0),
             changed_delay: Arc::default(),
             held: std::sync::OnceLock::new(),
+            models_legacy: std::sync::OnceLock::new(),
             is_promoting: AtomicBool::new(false),
             current_primary: Mutex::new(None),
             is_reload: false,

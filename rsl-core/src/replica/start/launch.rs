@@ -235,6 +235,9 @@ fn restore_state(
         }
         None => setup.runtime.journal(setup.disk(), path, config.repair_damage),
     };
+    if !has_identity {
+        shared.models_legacy.get_or_init(|| ());
+    }
     let path = start.data_directory()?;
     let host = MachineHost::new(shared, &**machine, &path);
     let started = start.run(open_journal, &mut Restoring::for_start(host.executor(), &path), &mut random)?;

@@ -71,6 +71,49 @@ async fn a_call_ends_when_its_member_stays_silent() {
     first.replica().unload();
 }
 
+/// [V7-56]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancellation_ends_the_call_that_waits() {
+    let (directory, all) = (Place::new(), members(2));
+    let (first, second) = (start(&directory.0, 1, &all[..1]).await, joining(&directory, &all[1]).await);
+    write(std::slice::from_ref(&first), "a=1").await;
+    first.add_member(all[1].clone().non_voting()).await.unwrap();
+    second.shutdown().await;
+    let before = first.0.replica.configuration().0;
+    let cancel = async {
+        until(|| first.0.replica.configuration().0 > before).await;
+        first.cancel_member_change().await
+    };
+    let (promoted, cancelled) = tokio::join!(first.promote_member(all[1].id()), cancel);
+    cancelled.unwrap();
+    assert!(promoted.unwrap_err().to_string().contains("has taken the place of this one"));
+    assert_eq!(first.members(), [all[0].clone(), all[1].clone().non_voting()]);
+    assert!(
+        first
+            .cancel_member_change()
+            .await
+            .unwrap_err()
+            .to_string()
+            .starts_with("no change of the members is unfinished")
+    );
+    first.replica().unload();
+}
+
+/// The set would give up its only data [V7-56].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_machine_does_not_take_the_id_of_a_voter() {
+    let (directory, other, all) = (Place::new(), Place::new(), members(2));
+    let first = start(&directory.0, 1, &all[..1]).await;
+    write(std::slice::from_ref(&first), "a=1").await;
+    let mut namesake = all[1].clone();
+    namesake.node.id = all[0].id();
+    let second = joining(&other, &namesake).await;
+    let error = first.set_members(vec![namesake]).await.unwrap_err().to_string();
+    assert!(error.starts_with("member 1 still runs at its old address"), "{error}");
+    assert_eq!(first.members(), all[..1]);
+    [first, second].iter().for_each(|member| member.replica().unload());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_removes_itself() {
     let (directory, all) = (Place::new(), members(3));

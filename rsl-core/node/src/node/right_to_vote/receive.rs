@@ -141,6 +141,9 @@ impl Member {
         {
             return self.answer_only(cx, from, &message);
         }
+        if machine.is_foreign_invitation(&from, &message) {
+            return;
+        }
         if from.direction == Direction::Outbound {
             self.note_answer(cx, now, &message, announcement);
         }
@@ -433,7 +436,8 @@ impl Member {
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
         }
-        if reminder.refusal == Some(Refusal::Elsewhere) {
+        // A member of an earlier configuration may only have missed that this one has moved, and needs its invitation.
+        if reminder.refusal == Some(Refusal::Elsewhere) && theirs >= cx.core.reached().1 {
             self.refusals.elsewhere_at = Some(now);
         }
         // A member with another history cannot show that this directory is old, unless it is in a later configuration.

@@ -1,15 +1,18 @@
-//! An operator's wish for other members. The member that receives it offers it to each primary until the configuration records it.
+//! A caller's wish at the member that has taken it: judged on the newest members, offered to the primary, and watched [V7-56].
 
-use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::step::{is_at, is_same};
-use crate::changes::edited;
-use crate::types::{MemberId, MemberSet, Node};
-use crate::wire::Obstacle;
+use super::judge::{Lists, Misfit, is_met, is_same, named_by};
+use crate::engine::{Role, Status};
+use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::admin::Edit;
+use crate::wire::{Obstacle, WishOffer};
+
+/// A wish is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
+const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The progress of a wish.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,11 +38,11 @@ pub struct Wish {
     pub edit: Edit,
     /// Makes the new configuration cookie. `None` keeps the present cookie.
     pub cookie: Option<CookieMaker>,
-    /// The caller repeats the wish, which may have been fulfilled since the first attempt.
+    /// An earlier attempt has had no result, so it is no mistake if the member to add is there, or the one to remove is gone.
     pub is_repeated: bool,
     /// The change is made even if no majority of the new voters works.
     pub is_forced: bool,
-    /// The features that the new members have announced.
+    /// The members that have passed the [review](crate::Change::review_newcomers) at their new addresses, with their features.
     pub newcomers: Vec<(MemberId, u64)>,
     /// Receives the state several times a second. Returning false withdraws the wish, unless it is recorded already.
     pub watch: Box<dyn FnMut(&WishState) -> bool + Send>,
@@ -51,75 +54,131 @@ impl fmt::Debug for Wish {
     }
 }
 
-/// Whether these members are what the edit asks for.
-#[must_use]
-pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
-    applied(members, edit).is_some_and(|after| is_same(&after, members))
+/// What a member knows of its set at one poll.
+pub(super) struct View<'a> {
+    pub(super) now: Instant,
+    pub(super) own: MemberId,
+    pub(super) status: &'a Status,
+    pub(super) lists: &'a Lists,
+    /// What the primary waits for, and whose offer it considers.
+    pub(super) obstacle: Obstacle,
+    pub(super) asker: Option<MemberId>,
+    /// Whether the primary has said, after this round and time, that this member knows the newest configuration.
+    pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
+    pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
+    /// This replica is the primary or follows one.
+    pub(super) takes_part: bool,
 }
 
-/// Like [`edited`], but an edit that is already made changes nothing. `None` if the edit does not fit these members.
-pub(super) fn applied(members: &MemberSet, edit: &Edit) -> Option<MemberSet> {
-    match edit {
-        Edit::Add(node) if let Some(known) = members.get(node.id) => match node.is_voting() {
-            _ if !is_at(known, node) => None,
-            true => edited(members, &Edit::Promote(node.id)).ok(),
-            false => Some(members.clone()).filter(|_| !known.is_voting()),
-        },
-        Edit::Remove(id) if !members.contains(*id) => Some(members.clone()),
-        _ => edited(members, edit).ok(),
+/// A wish whose caller waits.
+#[derive(Debug)]
+pub(super) struct Open {
+    pub(super) wish: Wish,
+    /// The first round and time after the call, until the primary has confirmed this member's configuration.
+    unconfirmed: Option<(u64, Instant)>,
+    /// What this member has offered last: the edit, or the list that a whole list or a cancellation has come to.
+    goal: Option<Edit>,
+    is_recorded: bool,
+    /// Since when the primary has reported an obstacle that would refuse the wish.
+    blocked_since: Option<Instant>,
+}
+
+impl Open {
+    pub(super) const fn new(wish: Wish, round: u64, now: Instant) -> Open {
+        Open { wish, unconfirmed: Some((round, now)), goal: None, is_recorded: false, blocked_since: None }
     }
-}
 
-/// Refuses a new edit that names the wrong member. An edit that continues an unfinished change is allowed.
-pub(super) fn check_edit(present: &MemberSet, wanted: &MemberSet, edit: &Edit) -> Result<(), String> {
-    const RESTATE: &str = "state all wanted members instead, as with `rsl member set`";
-    let votes = |members: &MemberSet, id| members.get(id).is_some_and(Node::is_voting);
-    match edit {
-        Edit::Set(nodes) => {
-            let mut seen = BTreeSet::new();
-            if let Some(node) = nodes.iter().find(|node| !seen.insert(node.id)) {
-                return Err(format!("the list names member {} twice", node.id));
+    /// Returns the state of the wish. If it needs a change, and no earlier wish has made an `offer`, it makes one.
+    pub(super) fn follow(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
+        let View { status, lists, .. } = *view;
+        self.unconfirmed.take_if(|(round, since)| (view.is_confirmed)(*round, *since));
+        if let Some(goal) = self.goal.as_ref().filter(|goal| is_met(&lists.wanted, goal)) {
+            self.is_recorded = true;
+            return progress(view, goal);
+        } else if self.is_recorded {
+            return WishState::Refused(Obstacle::Replaced);
+        } else if !status.version.has_configuration() {
+            return WishState::Invalid("protocol versions 1 and 2 cannot change members".to_owned());
+        } else if status.role == Role::Inactive {
+            return WishState::Invalid(format!("replica {} is not a member", view.own));
+        } else if self.unconfirmed.is_some() || offer.is_some() {
+            return self.wait(view, false);
+        }
+        let mut members = match lists.judge(&self.wish.edit) {
+            Ok(members) => members,
+            Err(Misfit::Already(_)) if self.wish.is_repeated => lists.wanted.clone(),
+            // The offer of another member may be one that the configuration cannot record.
+            Err(_) if view.asker.is_some_and(|asker| asker != view.own) => return self.wait(view, false),
+            Err(misfit) => return WishState::Invalid(misfit.into()),
+        };
+        let is_whole = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
+        let goal = if is_whole { Edit::Set(members.nodes.clone()) } else { self.wish.edit.clone() };
+        if is_same(&members, &lists.wanted) {
+            if view.asker.is_some_and(|asker| asker != view.own) {
+                return self.wait(view, false);
             }
+            self.is_recorded = true;
+            return progress(view, self.goal.insert(goal));
         }
-        // The change would continue without the member that is to replace the others.
-        Edit::Remove(id) | Edit::Demote(id) if votes(wanted, *id) && !votes(present, *id) => {
-            let leaving = present.voters().filter(|node| !votes(wanted, node.id));
-            let leaving = leaving.map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ");
-            if !leaving.is_empty() {
-                return Err(format!(
-                    "without member {id}, the unfinished change would still take the vote of {leaving}: {RESTATE}"
-                ));
+        let is_reviewed =
+            |id| self.wish.is_forced || self.wish.newcomers.iter().any(|(member, _)| *member == id);
+        if members.nodes.iter().any(|node| !lists.knows(node) && !is_reviewed(node.id)) {
+            // The member was in the set at the review, and another change has removed or moved it since.
+            return WishState::Refused(Obstacle::Replaced);
+        }
+        if let Some(cookie) = &self.wish.cookie {
+            members.cookie = cookie(&members);
+        }
+        if let Err(why) = members.verify(status.version) {
+            return WishState::Invalid(why.to_string());
+        }
+        let (is_forced, newcomers) = (self.wish.is_forced, self.wish.newcomers.clone());
+        let state = self.wait(view, view.asker == Some(view.own));
+        if let WishState::Offered(_) = state {
+            self.goal = Some(goal);
+            *offer = Some(WishOffer { members, is_patient: is_whole, is_forced, newcomers });
+        }
+        state
+    }
+
+    /// Waits for the primary, or gives up if its obstacle lasts. `is_considered`: that obstacle is the one of this wish.
+    fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
+        let is_blocked = match obstacle {
+            Obstacle::EarlierPrimary(_) => true,
+            Obstacle::EarlierRelease(_) => is_considered,
+            Obstacle::NoMajority(_) | Obstacle::Apart(_) => {
+                is_considered && !matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel)
             }
+            _ => false,
+        };
+        self.blocked_since = self.blocked_since.or(Some(*now)).filter(|_| is_blocked);
+        if self.blocked_since.is_some_and(|since| now.since(since) >= OBSTACLE_TIMEOUT) {
+            WishState::Refused(obstacle.clone())
+        } else {
+            WishState::Offered(obstacle.clone())
         }
-        Edit::Promote(id) | Edit::Demote(id) | Edit::Move(Node { id, .. })
-            if present.contains(*id) && !wanted.contains(*id) =>
-        {
-            return Err(format!("the unfinished change removes member {id}: {RESTATE}"));
-        }
-        _ => {}
     }
-    let continues = match edit {
-        Edit::Add(node) => present
-            .get(node.id)
-            .is_some_and(|known| is_at(known, node) && !known.is_voting() && node.is_voting()),
-        Edit::Remove(id) => present.contains(*id),
-        _ => false,
-    };
-    if continues {
-        return Ok(());
-    }
-    // A member that is still in the set cannot be added again at another address.
-    matches!(edit, Edit::Add(_)).then(|| edited(present, edit)).transpose()?;
-    edited(wanted, edit).map(drop)
 }
 
-/// The members that the edit adds, moves, promotes or lists.
-#[must_use]
-pub fn named_by(edit: &Edit) -> Vec<MemberId> {
-    match edit {
-        Edit::Add(node) | Edit::Move(node) => vec![node.id],
-        Edit::Promote(id) => vec![*id],
-        Edit::Set(nodes) => nodes.iter().map(|node| node.id).collect(),
-        _ => Vec::new(),
+/// The state of a wish whose goal the wanted members meet.
+fn progress(view: &View<'_>, goal: &Edit) -> WishState {
+    let View { status, lists, own, .. } = *view;
+    // A whole list may keep a member that is down, so such a wish waits only for this member.
+    let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
+    let behind: Vec<MemberId> =
+        named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
+    if !is_met(&lists.present, goal) {
+        WishState::Recorded(view.obstacle.clone())
+    } else if status.state_configuration < lists.number {
+        // The caller may ask this member for the members next.
+        WishState::Recorded(Obstacle::Changing)
+    } else if status.role == Role::Inactive {
+        WishState::Done
+    } else if !behind.is_empty() {
+        WishState::Recorded(Obstacle::CatchUp(behind))
+    } else if view.takes_part {
+        WishState::Done
+    } else {
+        WishState::Recorded(Obstacle::NoPrimary)
     }
 }

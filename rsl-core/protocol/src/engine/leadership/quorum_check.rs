@@ -65,8 +65,11 @@ impl Leadership {
 
     /// A member has answered a message of this replica. Even a refusal proves that it is reachable.
     pub(in crate::engine) fn note_response(&mut self, cx: &Context, member: MemberId) {
-        if cx.role != Role::Primary || !cx.is_voter(member) {
+        if !cx.is_voter(member) {
             return;
+        } else if cx.role != Role::Primary {
+            self.answered_at.retain(|known, _| cx.is_voter(*known));
+            return self.answered_at.extend(self.failed_at.map(|_| (member, cx.now)));
         }
         self.check.answered.insert(member);
         if self.check.answered.len() >= cx.others_needed() {

@@ -79,7 +79,8 @@ fn slow_disks_at_all_secondaries_depose_nobody() {
 /// It is ahead, and its timer is due first. It waits much longer while nobody can fetch its vote [V7-40] [V7-57].
 #[test]
 fn a_primary_that_has_failed_lets_the_others_go_first() {
-    let (fetched, undelivered) = (pause_after_failure(true, false), pause_after_failure(false, false));
+    let (fetched, undelivered) =
+        (pause_after_failure(true, false, &[2, 3]), pause_after_failure(false, false, &[2, 3]));
     assert!(
         (16..30).contains(&fetched) && (300..350).contains(&undelivered),
         "{fetched} s and {undelivered} s"
@@ -89,11 +90,17 @@ fn a_primary_that_has_failed_lets_the_others_go_first() {
 /// [V7-57]
 #[test]
 fn a_primary_that_has_failed_does_not_wait_for_a_candidate_that_needs_it() {
-    assert!((16..30).contains(&pause_after_failure(false, true)));
+    assert!((16..30).contains(&pause_after_failure(false, true, &[2, 3])));
+}
+
+/// The only other member that answers may decline to lead, and could not win anyway [V7-57].
+#[test]
+fn a_primary_that_has_failed_does_not_wait_for_a_minority() {
+    assert!((16..30).contains(&pause_after_failure(false, false, &[2])));
 }
 
 /// Lets a primary fail, and returns after how many seconds it stands again.
-fn pause_after_failure(is_fetched: bool, has_rival: bool) -> u64 {
+fn pause_after_failure(is_fetched: bool, has_rival: bool, answering: &[u64]) -> u64 {
     let mut replica = TestReplica::primary(|_| {});
     replica.replicate(1, "a");
     replica.wait(12 * SECOND);
@@ -103,7 +110,12 @@ fn pause_after_failure(is_fetched: bool, has_rival: bool) -> u64 {
         if has_rival {
             replica.receive(2, prepare(at(4, 9, 2), 2));
         }
-        replica.receive(2, status_response(if is_fetched { held } else { at(5, 4, 1) }, held, 2, 0));
+        for &member in answering {
+            replica.receive(
+                member,
+                status_response(if is_fetched { held } else { at(5, 4, 1) }, held, member, 0),
+            );
+        }
         replica.wait(SECOND);
         rounds += 1;
         assert!(rounds < 400, "it stands when nobody else does");

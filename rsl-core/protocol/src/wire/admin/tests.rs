@@ -64,6 +64,7 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         Request::Wanted,
         Request::Resume(9),
         Request::Wish { edit: Edit::Set(vec![node.clone()]), is_repeated: true },
+        Request::Wish { edit: Edit::Cancel, is_repeated: false },
     ]) {
         round_trip(&request, &request.encode().unwrap(), Request::decode);
     }

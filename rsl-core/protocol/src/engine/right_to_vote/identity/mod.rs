@@ -19,7 +19,7 @@ pub use strangers::{Caller, IdentityAlert};
 use strangers::{Expected, Strangers};
 
 use crate::engine::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink, Role};
-use crate::types::{Ballot, Configuration, Instant, MemberId, SetClaim, SetId};
+use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, ListHash, Message, Refusal, Standing, Statement, Supplement};
 
 /// The pause after a claim could not be stored.
@@ -198,6 +198,17 @@ impl SetIdentity {
         }
     }
 
+    /// Whether a directory without an identity has to ignore this message: an invitation of a set that it cannot tell to be its own.
+    #[must_use]
+    pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
+        let member = message.header().member;
+        matches!(message, Message::Join(_))
+            && self.settled().is_none()
+            && self.caller(from, member).is_some_and(|inviter| inviter.settled.is_some())
+            && !(self.is_peer(member) && self.is_at_its_address(from, member, None))
+            && !self.is_source(from, message)
+    }
+
     /// An invitation does not overrule a list: another set may still have this member's id and address. An inviter that the list lacks
     /// counts only when the listed members have had their say, and none of them has this member in another set.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
@@ -281,6 +292,17 @@ impl SetIdentity {
         // The others have met this replica too.
         let own = u32::try_from(self.ports.range(..self.member).count()).ok();
         (heard, stated & !own.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0))
+    }
+
+    /// The directory with which a member of this set has last run at its address, if this process has heard it.
+    #[must_use]
+    pub fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
+        let known = self.strangers.member(member).flatten().filter(|known| known.settled == self.settled());
+        if member == self.member {
+            Some(self.announcement.directory)
+        } else {
+            known.map(|known| known.directory)
+        }
     }
 
     fn list(&self) -> Option<(u32, ListHash)> {
@@ -412,7 +434,6 @@ impl SetIdentity {
             self.strangers.check(now, from, member, Expected { set: own, list: self.list(), address })?;
         }
         let is_member = || self.is_at_its_address(from, member, announcement);
-        let is_overruled = |inviter: &Caller| inviter.settled.is_some() && !self.may_invite(from, inviter);
         let kind = match message {
             Message::StatusQuery(_) if header.configuration == self.configuration && is_member() => {
                 Kind::Query
@@ -421,9 +442,7 @@ impl SetIdentity {
                 Kind::Answer(response.max_ballot)
             }
             // Two such inviters with listed ids would otherwise pass for a majority of the list.
-            Message::Join(_) if self.is_adrift() && self.caller(from, member).is_some_and(is_overruled) => {
-                return Ok(());
-            }
+            Message::Join(_) if self.is_foreign_invitation(from, message) => return Ok(()),
             Message::Join(_) => Kind::Invitation,
             _ => return Ok(()),
         };

@@ -1,0 +1,242 @@
+//! What an edit makes of the members. Every entrance asks here: the tool, the calls of each language, and forced changes [V7-56].
+
+use std::collections::BTreeSet;
+
+use crate::types::{Configuration, MemberId, MemberSet, Node};
+use crate::wire::admin::{Edit, MAX_LISTED};
+
+const RESTATE: &str = "cancel that change, or state all wanted members";
+
+/// The lists of members that a configuration stands for. None has the bytes of a wish in its cookie.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lists {
+    pub(crate) number: u32,
+    pub(crate) present: MemberSet,
+    /// The present members, unless a wish is recorded.
+    pub(crate) wanted: MemberSet,
+    /// The present members without those that the wish has added.
+    pub(crate) before: MemberSet,
+    pub(crate) has_wish: bool,
+}
+
+/// Why an edit is refused.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Misfit {
+    /// Its result holds already. The first time that is probably a mistyped id, and for a repeat it is a success.
+    Already(String),
+    Wrong(String),
+}
+
+impl From<Misfit> for String {
+    fn from((Misfit::Already(why) | Misfit::Wrong(why)): Misfit) -> String {
+        why
+    }
+}
+
+impl Lists {
+    pub(crate) fn of(Configuration { number, members, .. }: &Configuration) -> Lists {
+        let present = members.without_wish().unwrap_or_else(|| MemberSet::clone(members));
+        let wanted = members.wish(*number);
+        Lists {
+            number: *number,
+            has_wish: wanted.is_some(),
+            wanted: wanted.unwrap_or_else(|| present.clone()),
+            before: members.before_wish(*number).unwrap_or_else(|| present.clone()),
+            present,
+        }
+    }
+
+    /// These members, without a wish.
+    fn plain(members: &MemberSet) -> Lists {
+        let [present, wanted, before] = [members; 3].map(MemberSet::clone);
+        Lists { number: 0, present, wanted, before, has_wish: false }
+    }
+
+    /// Whether the set has or wants this member at this address, so that nobody has to ask who answers there.
+    pub(crate) fn knows(&self, node: &Node) -> bool {
+        [&self.wanted, &self.present]
+            .iter()
+            .filter_map(|list| list.get(node.id))
+            .any(|known| is_same_place(known, node))
+    }
+
+    /// The wanted members after an edit.
+    pub(crate) fn judge(&self, edit: &Edit) -> Result<MemberSet, Misfit> {
+        let Lists { present, wanted, before, .. } = self;
+        let mut members = wanted.clone();
+        match edit {
+            Edit::Cancel if self.has_wish => return Ok(before.clone()),
+            Edit::Cancel => {
+                let why = format!(
+                    "no change of the members is unfinished: the members are {}",
+                    names(&present.nodes)
+                );
+                return Err(Misfit::Wrong(why));
+            }
+            Edit::Set(nodes) => {
+                check_list(nodes).map_err(Misfit::Wrong)?;
+                members.nodes = nodes.iter().map(|node| spelt(present, node)).collect();
+                // Scripts for release 1.1.0 cancel by stating the voters, and do not mean to lose the non-voting members.
+                let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
+                if self.has_wish && is_same(&members, &voters) && !is_same(&members, wanted) {
+                    return Ok(before.clone());
+                }
+            }
+            Edit::Add(node) => match (present.get(node.id), wanted.get(node.id)) {
+                (None, None) => members.nodes.push(node.clone()),
+                (Some(known), _) if known.is_voting() || !is_same_place(known, node) => {
+                    let why = format!("there is a member {} already", node.id);
+                    return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
+                }
+                // It continues the addition of a member that has no vote yet.
+                _ => {
+                    let place = self.place(node.id)?;
+                    members.nodes[place] = spelt(present, node);
+                }
+            },
+            Edit::Promote(id) | Edit::Demote(id) => {
+                let place = self.place(*id)?;
+                members.nodes[place] = wanted.nodes[place].voting(matches!(edit, Edit::Promote(_)));
+            }
+            Edit::Move(node) => {
+                let place = self.place(node.id)?;
+                let old = &wanted.nodes[place];
+                members.nodes[place] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
+            }
+            Edit::Remove(id) if present.contains(*id) || wanted.contains(*id) => {
+                members.nodes.retain(|node| node.id != *id)
+            }
+            Edit::Remove(id) => return Err(Misfit::Already(self.unknown(*id))),
+            _ => return Err(Misfit::Wrong("this release does not know that change".to_owned())),
+        }
+        if !matches!(edit, Edit::Set(_)) {
+            self.check_replacements(&members)?;
+        }
+        Ok(members)
+    }
+
+    /// Where a member stands in the wanted list.
+    fn place(&self, id: MemberId) -> Result<usize, Misfit> {
+        self.wanted.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
+            Misfit::Wrong(if self.present.contains(id) {
+                format!("the unfinished change removes member {id}: {RESTATE}")
+            } else {
+                self.unknown(id)
+            })
+        })
+    }
+
+    fn unknown(&self, id: MemberId) -> String {
+        format!("there is no member {id}: the members are {}", names(&self.present.nodes))
+    }
+
+    /// Refuses to continue a change without a member that is to replace others.
+    fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
+        let is_dropped = |node: &&Node| !votes(&self.present, node.id) && !votes(after, node.id);
+        let leaving: Vec<Node> =
+            self.present.voters().filter(|node| !votes(&self.wanted, node.id)).cloned().collect();
+        match self.wanted.voters().find(is_dropped).filter(|_| !leaving.is_empty()) {
+            Some(Node { id, .. }) => Err(Misfit::Wrong(format!(
+                "without member {id}, the unfinished change would still take the vote of {}: {RESTATE}",
+                names(&leaving)
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+pub(super) fn votes(members: &MemberSet, id: MemberId) -> bool {
+    members.get(id).is_some_and(Node::is_voting)
+}
+
+fn names(nodes: &[Node]) -> String {
+    nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// The entry of the set, if this is another spelling of its address.
+fn spelt(members: &MemberSet, node: &Node) -> Node {
+    members.get(node.id).filter(|known| is_same_place(known, node)).unwrap_or(node).voting(node.is_voting())
+}
+
+/// Checks what can be wrong with a list of wanted members in any set.
+///
+/// # Errors
+/// When the list is too long, or names a member twice.
+pub fn check_list(nodes: &[Node]) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    if nodes.len() > MAX_LISTED {
+        Err(format!("the list has {} members, and may have {MAX_LISTED}", nodes.len()))
+    } else if let Some(node) = nodes.iter().find(|node| !seen.insert(node.id)) {
+        Err(format!("the list names member {} twice", node.id))
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether two entries name the same ports of the same machine, as far as that is known without a DNS look-up.
+#[must_use]
+pub fn is_same_place(one: &Node, other: &Node) -> bool {
+    let machine = |node: &Node| match node.host() {
+        [] => node.ip.to_string().into_bytes(),
+        name => name.to_ascii_lowercase(),
+    };
+    let is_same_machine = match (one.ip.is_unspecified(), other.ip.is_unspecified()) {
+        (false, false) => one.ip == other.ip,
+        _ => machine(one) == machine(other),
+    };
+    is_same_machine
+        && (one.rsl_port, one.effective_learn_port()) == (other.rsl_port, other.effective_learn_port())
+}
+
+/// Whether a configuration with one of the entries needs no change to have the other, apart from the vote.
+pub(super) fn is_same_entry(one: &Node, other: &Node) -> bool {
+    is_same_place(one, other) && (one.ip, one.host()) == (other.ip, other.host())
+}
+
+/// Whether two lists have the same members, in any order.
+pub(super) fn is_same(one: &MemberSet, other: &MemberSet) -> bool {
+    let has = |node: &Node| {
+        other
+            .get(node.id)
+            .is_some_and(|known| is_same_entry(node, known) && node.is_voting() == known.is_voting())
+    };
+    one.nodes.len() == other.nodes.len() && one.nodes.iter().all(has)
+}
+
+/// Whether these members are what the edit asks for. Only the set can tell that of a cancellation.
+#[must_use]
+pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
+    let has = |node: &Node| {
+        members
+            .get(node.id)
+            .is_some_and(|known| is_same_place(known, node) && known.is_voting() == node.is_voting())
+    };
+    match edit {
+        Edit::Add(node) => has(node),
+        Edit::Set(nodes) => nodes.len() == members.nodes.len() && nodes.iter().all(has),
+        Edit::Move(node) => members.get(node.id).is_some_and(|known| is_same_entry(known, node)),
+        Edit::Promote(id) => votes(members, *id),
+        Edit::Demote(id) => members.contains(*id) && !votes(members, *id),
+        Edit::Remove(id) => !members.contains(*id),
+        _ => false,
+    }
+}
+
+/// The members after one edit. The configuration cookie belongs to the application, and is kept.
+///
+/// # Errors
+/// When the edit adds an existing member, or changes an unknown one.
+pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
+    Ok(Lists::plain(present).judge(edit)?)
+}
+
+/// The members that the edit adds, moves, promotes or lists.
+#[must_use]
+pub fn named_by(edit: &Edit) -> Vec<MemberId> {
+    match edit {
+        Edit::Add(node) | Edit::Move(node) => vec![node.id],
+        Edit::Promote(id) => vec![*id],
+        Edit::Set(nodes) => nodes.iter().map(|node| node.id).collect(),
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,195 @@
+//! The primary's part: it confirms its configuration to the members that have a caller, commits their offers, and takes the steps [V7-56].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Poll;
+use super::judge::{is_same, votes};
+use super::notes::Moment;
+use super::step::{Facts, Step, next_step};
+use crate::engine::{Command, Consensus, Event, PeerVote, Role};
+use crate::node::context::Context;
+use crate::shared::Cookie;
+use crate::types::{Ballot, Instant, MemberId, MemberSet, Node, RareBranch};
+use crate::wire::{Announcement, Echo, Obstacle, WishOffer};
+
+/// How long a primary that leaves the set tries to hand over first.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The number of a configuration, and the ballot of a primary in it.
+type Term = (u32, Ballot);
+
+#[derive(Debug, Default)]
+pub(super) struct Leading {
+    /// The term of this primary's last proposed change, and whether an operator asked for that change.
+    proposed: Option<(Term, bool)>,
+    /// The rounds that it had heard at a moment of this term. It confirms them when a majority has followed it since.
+    confirming: Option<(Term, Moment, Vec<(MemberId, u64)>)>,
+    confirmed: Vec<(MemberId, u64)>,
+    /// Since when a step has been due. The step needs messages from after this moment, because a member may have died just before.
+    due_since: Option<Moment>,
+    /// The term in which this primary has begun a handover, and when.
+    handed_over: Option<(Term, Instant)>,
+}
+
+/// What the primary tells the others.
+#[derive(Debug, Default)]
+pub(super) struct Word {
+    pub(super) obstacle: Option<Obstacle>,
+    /// The member whose offer has that obstacle.
+    pub(super) asker: Option<MemberId>,
+    pub(super) confirmed: Vec<(MemberId, u64)>,
+}
+
+impl Leading {
+    /// Records each change of the members that goes to the engine, whoever has asked for it.
+    pub(super) fn note_change(&mut self, core: &impl Consensus, command: &Command) {
+        if let Command::ChangeConfiguration { token, .. } = command {
+            self.proposed = Some(((core.reached().1, core.promised()), Cookie(token.0) == Cookie::OPERATOR));
+        }
+    }
+
+    /// Whether the primary needs notes from all members.
+    pub(super) const fn is_asking(&self) -> bool {
+        self.due_since.is_some() || self.confirming.is_some()
+    }
+
+    pub(super) fn lead(&mut self, cx: &mut Context<impl Consensus>, poll: &Poll<'_>) -> Word {
+        let Poll { now, status, lists, notes, .. } = *poll;
+        // A new configuration has to elect a primary. The primary that proposed the operator's change skips the election delay.
+        if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
+            cx.events.push(Event::Command(Command::AttemptPromotion));
+        }
+        let term = (status.configuration, status.promised);
+        let (due_since, confirming) = (self.due_since.take(), self.confirming.take());
+        if status.role != Role::Primary || !cx.state.admission.is_open() {
+            self.confirmed.clear();
+            return Word::default();
+        }
+        // An offer names the configuration that it is based on, so no change between its judgment and its commit goes unseen.
+        let offers = notes.fresh(now).filter(|(_, note)| note.configuration == lists.number);
+        let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
+        let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
+        let mut word = Word { obstacle: None, asker, confirmed: self.confirmed.clone() };
+        if [status.configuration, status.state_configuration] != [lists.number; 2]
+            || self.proposed.is_some_and(|(last, _)| last == term)
+        {
+            return Word { obstacle: Some(Obstacle::Changing), ..word };
+        }
+        let has_caller = notes.fresh(now).any(|(member, note)| note.is_asking && member != poll.own);
+        if has_caller || poll.has_caller {
+            let begin = || (term, notes.moment(now, status), notes.heard(now));
+            let (_, since, heard) = confirming.filter(|(of, ..)| *of == term).unwrap_or_else(begin);
+            if lists.present.has_majority(|member| notes.has_followed(status, member, since)) {
+                word.confirmed.clone_from(&heard);
+                (self.confirmed, self.confirming) = (heard, Some(begin()));
+            } else {
+                self.confirming = Some((term, since, heard));
+            }
+        }
+        if offer.is_some() || lists.has_wish {
+            word.obstacle = Some(self.take_step(cx, poll, offer, due_since));
+        }
+        word
+    }
+
+    /// Takes the next step to the offered or the recorded members, if it can. Returns what the wish waits for.
+    fn take_step(
+        &mut self,
+        cx: &mut Context<impl Consensus>,
+        poll: &Poll<'_>,
+        offer: Option<&WishOffer>,
+        due_since: Option<Moment>,
+    ) -> Obstacle {
+        let Poll { now, own, status, lists, notes, peers, .. } = *poll;
+        let (term, wanted) =
+            ((status.configuration, status.promised), offer.map_or(&lists.wanted, |offer| &offer.members));
+        let has = |member, feature| {
+            let mut newcomers = offer.iter().flat_map(|offer| &offer.newcomers);
+            let stated = newcomers.find(|(id, _)| *id == member).map(|(_, features)| features & feature != 0);
+            peers.has_feature(member, feature).filter(|_| lists.present.contains(member)).or(stated)
+        };
+        let echo = |member| notes.of(now, member, lists.number)?.echo.as_ref();
+        let follows = |member| {
+            let lately = |(id, vote): &(MemberId, PeerVote)| {
+                *id == member && now.since(vote.at) < cx.absences.lately()
+            };
+            (member == own || status.votes.iter().any(lately))
+                && echo(member).is_none_or(|echo| echo.has_state)
+        };
+        let hears = |member, other| {
+            let has_heard = |echo: &Echo| echo.heard.iter().any(|(heard, _)| *heard == other);
+            has(other, Announcement::WISHES) != Some(true) || echo(member).is_none_or(has_heard)
+        };
+        let is_forced = offer.is_some_and(|offer| offer.is_forced);
+        let handed_over = self.handed_over.filter(|(last, _)| *last == term).map(|(_, at)| at);
+        let facts = Facts {
+            primary: own,
+            has_checkpoint: cx.files.current_checkpoint().is_some(),
+            may_hand_over: handed_over.is_none_or(|at| now.since(at) < HANDOVER_TIMEOUT),
+            is_list: offer.is_some_and(|offer| offer.is_patient) && !is_forced,
+            follows: &|member| follows(member) || (is_forced && votes(&lists.present, member)),
+            hears: &|member, other| is_forced || hears(member, other),
+            is_ready: &|member| poll.is_ready(member),
+            is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
+            takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
+        };
+        let (step, since) =
+            (next_step(lists, wanted, &facts), due_since.unwrap_or_else(|| notes.moment(now, status)));
+        let lives =
+            |member| (facts.follows)(member) && (is_forced || notes.has_followed(status, member, since));
+        if !matches!(step, Step::Wait(_))
+            && next_step(lists, wanted, &Facts { follows: &lives, ..facts }) != step
+        {
+            self.due_since = Some(since);
+            return Obstacle::Changing;
+        }
+        // An earlier release would show the wish to the application, as a part of its cookie.
+        let knows_wishes = |node: &Node| {
+            let was_asked =
+                lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
+            has(node.id, Announcement::WISHES).unwrap_or(was_asked)
+        };
+        let (nodes, obstacle) = match step {
+            Step::Change(nodes) => (nodes, Obstacle::Changing),
+            Step::HandOver(successor) => {
+                if handed_over.is_none() {
+                    RareBranch::LeftForWish.reached();
+                    self.handed_over = Some((term, now));
+                    cx.events.push(Event::HandOver(successor));
+                    cx.wants_links = true;
+                }
+                return Obstacle::Changing;
+            }
+            // A change to the same members records the offer, unless its caller is about to get a refusal.
+            Step::Wait(obstacle) => match (&obstacle, offer) {
+                (Obstacle::Checkpoint | Obstacle::CatchUp(_), Some(_)) => {
+                    (lists.present.nodes.clone(), obstacle)
+                }
+                (Obstacle::NoMajority(_) | Obstacle::Apart(_), Some(offer)) if offer.is_patient => {
+                    (lists.present.nodes.clone(), obstacle)
+                }
+                _ => return obstacle,
+            },
+        };
+        let next = MemberSet { nodes, cookie: wanted.cookie.clone() };
+        let records = !is_same(&next, wanted) && next.nodes.iter().chain(&wanted.nodes).all(knows_wishes);
+        let with_wish = records
+            .then(|| next.with_wish_from(lists.number.saturating_add(1), &wanted.nodes, &lists.before))
+            .flatten();
+        if with_wish.is_some() || obstacle == Obstacle::Changing || lists.has_wish {
+            RareBranch::ChangedForWish.reached();
+            // The change fails if the replica has just lost leadership. The next primary then continues.
+            if cx
+                .state
+                .admission
+                .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
+                .is_ok()
+            {
+                // The change may wait in the queue beyond the next poll. A second copy would end the wish in the next configuration.
+                self.proposed = Some((term, true));
+            }
+        }
+        obstacle
+    }
+}

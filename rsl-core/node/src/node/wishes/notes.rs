@@ -1,0 +1,101 @@
+//! The notes that the members send each other while a wish is open, and what they prove [V7-56].
+//!
+//! Each note has the number of its *round*, and repeats the last round that it has heard of each member. So a member can tell that a
+//! note was written after a given moment of its own, without comparing clocks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::engine::Status;
+use crate::types::{Decree, Instant, MemberId, MemberSet};
+use crate::wire::{Echo, MemberNote};
+
+/// How long a member's note stays valid.
+const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
+
+/// A moment at this member, in each of the terms in which another member can show that it has lived after it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moment {
+    round: u64,
+    at: Instant,
+    accepted: Decree,
+}
+
+#[derive(Debug)]
+pub(super) struct Notes {
+    own: MemberId,
+    /// The round of this member's last note. It begins at random, so that the echo of an earlier process proves nothing.
+    pub(super) round: u64,
+    /// The last note of each member, this one included.
+    last: BTreeMap<MemberId, (Instant, MemberNote)>,
+}
+
+impl Notes {
+    pub(super) const fn new(own: MemberId, random: u64) -> Notes {
+        Notes { own, round: random >> 1, last: BTreeMap::new() }
+    }
+
+    pub(super) fn take(&mut self, now: Instant, member: MemberId, note: MemberNote) {
+        self.last.insert(member, (now, note));
+    }
+
+    pub(super) fn enter(&mut self, members: &MemberSet) {
+        self.last.retain(|member, _| members.contains(*member));
+    }
+
+    pub(super) fn fresh(&self, now: Instant) -> impl Iterator<Item = (MemberId, &MemberNote)> {
+        let fresh = self.last.iter().filter(move |(_, (at, _))| now.since(*at) < NOTE_LIFETIME);
+        fresh.map(|(member, (_, note))| (*member, note))
+    }
+
+    /// The fresh note of a member in this configuration.
+    pub(super) fn of(&self, now: Instant, member: MemberId, number: u32) -> Option<&MemberNote> {
+        let (at, note) = self.last.get(&member)?;
+        (now.since(*at) < NOTE_LIFETIME && note.configuration == number).then_some(note)
+    }
+
+    /// The last round of each member with a fresh note. A release without rounds has 0.
+    pub(super) fn heard(&self, now: Instant) -> Vec<(MemberId, u64)> {
+        self.fresh(now)
+            .map(|(member, note)| (member, note.echo.as_ref().map_or(0, |echo| echo.round)))
+            .collect()
+    }
+
+    /// Whether a list of rounds has one of this member from `round` on.
+    fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
+        rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
+    }
+
+    /// Whether a primary has said, from this round and time on, that no configuration after `number` is committed. Release 1.1.0 confirms
+    /// nothing, so its word counts when it arrives.
+    pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
+        self.last.iter().any(|(member, (at, note))| {
+            note.configuration <= number
+                && match &note.echo {
+                    Some(echo) => self.repeats(&echo.confirmed, round),
+                    None => Some(*member) == primary && *at > since,
+                }
+        })
+    }
+
+    pub(super) const fn moment(&self, now: Instant, status: &Status) -> Moment {
+        Moment { round: self.round, at: now, accepted: status.accepted.decree }
+    }
+
+    /// At the primary: whether a member has followed it after this moment.
+    pub(super) fn has_followed(&self, status: &Status, member: MemberId, since: Moment) -> bool {
+        let vote = status.votes.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote);
+        let echoes = |echo: &Echo| echo.promised == self.own && self.repeats(&echo.heard, since.round);
+        member == self.own
+            || match self.last.get(&member) {
+                Some((_, MemberNote { echo: Some(echo), configuration, .. })) => {
+                    (*configuration == status.configuration && echoes(echo))
+                        || vote.is_some_and(|vote| vote.decree > since.accepted)
+                }
+                earlier => {
+                    earlier.is_some_and(|(at, _)| *at > since.at)
+                        || vote.is_some_and(|vote| vote.at > since.at)
+                }
+            }
+    }
+}

@@ -1,0 +1,163 @@
+//! The judge and the steps [V7-56].
+
+use std::sync::Arc;
+
+use super::judge::{Lists, Misfit, is_same_place};
+use super::step::{Facts, Step, next_step};
+use crate::types::{Configuration, Decree, MemberId, MemberSet, Node};
+use crate::wire::Obstacle;
+use crate::wire::admin::{Edit, MAX_LISTED};
+
+/// "4" is member 4, "4n" has no vote, and "4m" is at another address.
+fn node(word: &str) -> Node {
+    let (id, ip) =
+        (word[..1].parse().unwrap(), [10, 0, word.contains('m').into(), word.as_bytes()[0]].into());
+    Node { id, ip, rsl_port: 1, learn_port: 0, app_port: 0, host_name: "".into() }.voting(!word.contains('n'))
+}
+
+fn set(text: &str) -> MemberSet {
+    MemberSet { nodes: text.split_whitespace().map(node).collect(), ..MemberSet::default() }
+}
+
+fn ids(text: &str) -> Vec<MemberId> {
+    set(text).nodes.iter().map(|node| node.id).collect()
+}
+
+/// "1 2 + 4n > 1 4": the members 1 and 2 have added 4 without a vote, and want 1 and 4.
+fn lists(text: &str) -> Lists {
+    let (present, wanted) = text.split_once('>').unzip();
+    let (present, before) = (present.unwrap_or(text), text.split(['+', '>']).next().unwrap());
+    let present = set(&present.replace('+', ""));
+    let members = wanted.map_or(present.clone(), |wanted| {
+        present.with_wish_from(5, &set(wanted).nodes, &set(before)).unwrap()
+    });
+    Lists::of(&Configuration { number: 5, initial_decree: Decree(9), members: Arc::new(members) })
+}
+
+/// The primary is member 1. The members in `apart` do not hear each other.
+fn step(present: &str, wanted: &str, [down, behind, early, apart]: [&str; 4]) -> Step {
+    let facts = Facts {
+        primary: node("1").id,
+        has_checkpoint: true,
+        may_hand_over: true,
+        is_list: true,
+        follows: &|member| !ids(down).contains(&member),
+        hears: &|member, other| ![member, other].iter().all(|id| ids(apart).contains(id)),
+        is_ready: &|member| !ids(behind).contains(&member),
+        is_early: &|member| ids(early).contains(&member),
+        takes_wishes: &|member| !ids(early).contains(&member),
+    };
+    next_step(&lists(present), &set(wanted), &facts)
+}
+
+fn change(text: &str) -> Step {
+    Step::Change(set(text).nodes)
+}
+
+fn refusal(present: &str, edit: &Edit) -> String {
+    lists(present).judge(edit).unwrap_err().into()
+}
+
+#[test]
+fn a_dead_machine_is_replaced_without_a_fourth_voter() {
+    assert_eq!(step("1 2 3", "1 2 4", ["3", "", "", ""]), change("1 2 3 4n"));
+    assert_eq!(step("1 2 3 4n", "1 2 4", ["3", "4", "", ""]), Step::Wait(Obstacle::CatchUp(ids("4"))));
+    assert_eq!(step("1 2 3 4n", "1 2 4", ["3", "", "", ""]), change("1 2 4"));
+    assert_eq!(step("1 2 3 9n + 4n > 1 2 4", "1 2 5", ["3", "4", "", ""]), change("1 2 3 9n 5n"));
+}
+
+#[test]
+fn a_primary_that_leaves_hands_over_to_a_voter_that_stays() {
+    assert_eq!(step("1 2 3", "2 3", ["", "2", "", ""]), Step::HandOver(node("3").id));
+    assert_eq!(step("1 2 3", "2 3", ["", "", "2", ""]), Step::HandOver(node("3").id));
+    assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
+    assert_eq!(step("1 2 3 4n 5n 6n", "4 5 6", ["3", "", "", ""]), change("4 5 6"));
+}
+
+#[test]
+fn no_step_costs_the_working_majority() {
+    assert_eq!(step("1 2 3", "1 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("3"))));
+    assert_eq!(step("1 2 3", "1 2 3 4", ["", "", "2", ""]), change("1 2 3 4"));
+    for (wanted, down) in [("1 2 3 4", "3"), ("1 2 3 4n", ""), ("1 2 3n", "")] {
+        assert_eq!(
+            step("1 2 3", wanted, [down, "", "2", ""]),
+            Step::Wait(Obstacle::EarlierRelease(ids("2")))
+        );
+    }
+}
+
+#[test]
+fn the_next_voters_have_to_hear_each_other() {
+    let step = |wanted, apart| step("1 2 3 4n 5n 6n", wanted, ["", "", "", apart]);
+    assert_eq!(step("4 5 6", "4 5 6"), Step::Wait(Obstacle::Apart(ids("4 5 6"))));
+    assert_eq!([step("4 5 6", "4 5"), step("1 5 6", "4 5 6")], [change("4 5 6"), change("1 5 6")]);
+}
+
+#[test]
+fn beside_a_legacy_member_the_old_one_leaves_when_the_new_one_follows() {
+    assert_eq!(step("1 2 3 4", "1 2 4", ["4", "", "3", ""]), Step::Wait(Obstacle::CatchUp(ids("4"))));
+    assert_eq!(step("1 2 3 4", "1 2 4", ["", "", "3", ""]), change("1 2 4"));
+}
+
+#[test]
+fn a_move_comes_first() {
+    assert_eq!(step("1 2 3 + 4n > 1 2 4", "1 2 4m", ["3 4", "4", "", ""]), change("1 2 3 4mn"));
+    assert_eq!(step("1 + 2n > 1 2", "1m 2", ["2", "2", "", ""]), change("1m 2n"));
+    assert_eq!(step("1 2 3", "1 2m 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("2 3"))));
+}
+
+#[test]
+fn an_edit_does_no_more_than_it_says() {
+    let (three, four) = (node("3").id, node("4").id);
+    for edit in [Edit::Remove(four), Edit::Demote(four), Edit::Add(node("4n"))] {
+        assert!(refusal("1 2 3 + 4n > 1 4", &edit).contains("would still take the vote of 2, 3"));
+    }
+    assert!(refusal("1 2 3 + 4n > 1 2 4", &Edit::Promote(three)).contains("removes member 3"));
+    assert!(refusal("1 2 3", &Edit::Set(set("1 1 2 3").nodes)).contains("names member 1 twice"));
+    assert!(refusal("1", &Edit::Set(vec![node("1"); MAX_LISTED + 1])).contains("may have 64"));
+    let adding = lists("1 2 3 + 4n > 1 2 3 4");
+    assert_eq!(adding.judge(&Edit::Remove(four)), Ok(set("1 2 3")));
+    assert_eq!(adding.judge(&Edit::Add(node("4n"))), Ok(set("1 2 3 4n")));
+    assert_eq!(adding.judge(&Edit::Move(node("4m"))), Ok(set("1 2 3 4m")));
+}
+
+/// Only an edit whose result holds may be the repeat of a successful one.
+#[test]
+fn an_existing_member_is_not_added() {
+    let judge = |edit| lists("1 2").judge(&edit).unwrap_err();
+    assert!(matches!(
+        [judge(Edit::Add(node("2"))), judge(Edit::Remove(node("3").id))],
+        [Misfit::Already(_), Misfit::Already(_)]
+    ));
+    assert!(matches!(
+        [judge(Edit::Add(node("2n"))), judge(Edit::Add(node("2m")))],
+        [Misfit::Wrong(_), Misfit::Wrong(_)]
+    ));
+}
+
+#[test]
+fn a_cancellation_returns_to_the_members_from_before_the_wish() {
+    let unfinished = lists("1 2 3 9n + 4n > 1 4 9");
+    for edit in [Edit::Cancel, Edit::Set(set("3 2 1").nodes)] {
+        assert_eq!(unfinished.judge(&edit), Ok(set("1 2 3 9n")));
+    }
+    assert_eq!(step("1 2 3 9n + 4n > 1 4 9", "1 2 3 9n", ["2 3", "", "", ""]), change("1 2 3 9n"));
+    assert!(refusal("1 2 9n", &Edit::Cancel).ends_with("is unfinished: the members are 1, 2, 9"));
+    for present in ["1 2 9n", "1 2 9n > 1 2"] {
+        assert_eq!(lists(present).judge(&Edit::Set(set("1 2").nodes)), Ok(set("1 2")));
+    }
+}
+
+#[test]
+fn an_address_has_several_spellings() {
+    let at = |ip: [u8; 4], name: &'static str| Node { ip: ip.into(), host_name: name.into(), ..node("1") };
+    let (both, none) = (at([10, 0, 0, 1], "a.example"), [0; 4]);
+    assert!(
+        [at([10, 0, 0, 1], ""), at([10, 0, 0, 1], "b"), at(none, "A.Example")]
+            .iter()
+            .all(|other| is_same_place(&both, other))
+    );
+    let others = [at([10, 0, 0, 2], "a.example"), at(none, "b"), Node { learn_port: 7, ..both.clone() }];
+    assert!(!others.iter().any(|other| is_same_place(&both, other)));
+    assert!(is_same_place(&at([10, 0, 0, 1], ""), &at(none, "10.0.0.1")));
+}

@@ -1,0 +1,352 @@
+//! The steps of each kind of episode.
+
+use std::time::Duration;
+
+use super::{Kind, SPARES, Step};
+use crate::disk::Crash;
+use crate::plan::{Fault, Stop};
+use crate::rng::Rng;
+
+/// Draws the steps of episodes before the run, so without knowing what the members will have done by then.
+pub(super) struct Author {
+    pub(super) rng: Rng,
+    pub(super) unit: Duration,
+    pub(super) founders: usize,
+    pub(super) first_spare: usize,
+    pub(super) victim: usize,
+    pub(super) snapshots: usize,
+    pub(super) at: Duration,
+    pub(super) faults: Vec<(Duration, Fault)>,
+}
+
+impl Author {
+    pub(super) fn units(&mut self, least: u32, most: u32) -> Duration {
+        self.rng.between(self.unit * least, self.unit * most)
+    }
+
+    /// Adds a step between `least` and `most` time units after the previous one.
+    fn then(&mut self, least: u32, most: u32, step: Step) {
+        self.then_fault(least, most, Fault::Step(step));
+    }
+
+    fn then_fault(&mut self, least: u32, most: u32, fault: Fault) {
+        let pause = self.units(least, most);
+        self.at += pause;
+        self.faults.push((self.at, fault));
+    }
+
+    fn kill_primary(&mut self, least: u32, most: u32, down: Duration) {
+        let (node, crash) = (self.founder(), self.rng.pick(&[Crash::Kill, Crash::Kill, Crash::Power]));
+        self.then_fault(
+            least,
+            most,
+            Fault::AtPrimary(Box::new(Fault::Crash { node, crash, fuse: None, down })),
+        );
+    }
+
+    /// Cuts a machine off, and mostly breaks its connections too.
+    fn isolate(&mut self, most: u32, node: usize, lasts: Duration) {
+        self.then_fault(
+            0,
+            most,
+            Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts },
+        );
+        if self.rng.chance(700) {
+            for other in (0..self.founders).filter(|other| *other != node) {
+                self.then_fault(0, 0, Fault::Reset { a: other, b: node, late: false });
+            }
+        }
+    }
+
+    fn founder(&mut self) -> usize {
+        self.rng.index(self.founders)
+    }
+
+    fn change(&mut self, add: Option<usize>, remove: Option<usize>) {
+        self.then(1, 4, Step::Change { add, remove, attempts: 5 });
+    }
+
+    pub(super) fn episode(&mut self, kind: Kind) {
+        self.at = self.units(4, 20);
+        match kind {
+            Kind::Ordinary => self.ordinary(),
+            Kind::Twin => {
+                let (of, has_same_ip, has_copy) =
+                    (self.founder(), self.rng.chance(600), self.rng.chance(400));
+                self.then(0, 0, Step::Twin { of, has_same_ip, has_copy });
+                if !has_copy && self.rng.chance(500) {
+                    // The twin is a new machine that is to take the place of the member.
+                    if self.rng.chance(600) {
+                        self.then(0, 1, Step::Stop(of));
+                    }
+                    self.then(0, 3, Step::StateAddress { host: of, is_of_twin: true });
+                }
+                self.then(1, 12, Step::EndTwin);
+            }
+            Kind::Newcomers => self.newcomers(),
+            Kind::OtherList => {
+                let (host, share) = (self.founder(), self.rng.pick(&[0, 300, 700]));
+                let list =
+                    (0..self.first_spare + SPARES).filter(|other| *other == host || self.rng.chance(share));
+                let list = list.collect();
+                self.then(0, 0, Step::Relist { host, list });
+                self.then(2, 15, Step::CorrectList(host));
+            }
+            Kind::OldDirectory => self.old_directory(),
+            Kind::Drill => self.drill(),
+            Kind::Move => self.change_address(),
+            Kind::Replacement => self.replacement(),
+            Kind::LongTail => self.long_tail(),
+            Kind::LateFounder => self.late_founder(),
+            Kind::Restore => self.restore(),
+            Kind::Wipe if self.rng.chance(500) => self.wipe_many(),
+            Kind::Wipe => {
+                let host = self.founder();
+                self.lose(host);
+                self.then(0, 3, Step::Start(host));
+            }
+            Kind::SecondSet => {
+                let (size, has_same_ids) = (1 + self.rng.index(3), self.rng.chance(600));
+                let begins = Step::SecondSet { size, has_same_ids, victims: vec![self.victim] };
+                self.faults.push((self.rng.any_scale(self.at / 2), Fault::Step(begins)));
+                if self.rng.chance(500) {
+                    self.then(0, 0, Step::ChangeSecondSet);
+                    self.at += self.unit * 3;
+                }
+                self.then(0, 0, Step::TakeOver);
+                if self.rng.chance(700) {
+                    let host = if self.rng.chance(300) { self.victim } else { self.founder() };
+                    self.lose(host);
+                    self.then(0, 3, Step::Start(host));
+                }
+                self.then(2, 12, Step::GiveBack);
+            }
+        }
+    }
+
+    fn ordinary(&mut self) {
+        let (host, spare, lasts) =
+            (self.founder(), self.first_spare + self.rng.index(SPARES), self.units(0, 5));
+        match self.rng.below(7) {
+            0 | 1 => {
+                self.then(0, 10, Step::Stop(host));
+                self.then(0, 6, Step::Start(host));
+            }
+            2 => self.kill_primary(0, 10, lasts),
+            3 => self.isolate(10, host, lasts),
+            4 => self.then_fault(0, 10, Fault::SaveState),
+            _ => {
+                let (add, remove) =
+                    (self.rng.chance(600).then_some(spare), self.rng.chance(400).then_some(host));
+                self.change(add, remove);
+            }
+        }
+    }
+
+    fn newcomers(&mut self) {
+        let new: Vec<usize> =
+            (self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1, 1, 2])).collect();
+        let certain = self.founder();
+        let old: Vec<usize> =
+            (0..self.founders).filter(|host| *host == certain || self.rng.chance(300)).collect();
+        for &host in &new {
+            self.then(0, 1, Step::Newcomer { host, list: [&old[..], &new].concat() });
+        }
+        if self.rng.chance(500) {
+            old.iter().for_each(|host| self.then(0, 5, Step::Stop(*host)));
+            for &host in if self.rng.chance(500) { &new[..] } else { &[] } {
+                self.then(0, 1, Step::Stop(host));
+                self.then(0, 1, Step::Start(host));
+            }
+            old.iter().for_each(|host| self.then(1, 8, Step::Start(*host)));
+        }
+        if self.rng.chance(400) {
+            new.iter().for_each(|host| self.change(Some(*host), None));
+        }
+    }
+
+    /// The clients pause and the set saves, so that the logs may end at a checkpoint.
+    fn checkpoint_at_rest(&mut self) {
+        self.then(0, 1, Step::Quiet(self.unit * 3));
+        self.then_fault(0, 1, Fault::SaveState);
+        self.at += self.unit;
+    }
+
+    fn snapshot(&mut self, host: usize, number: usize) {
+        let pause = self.rng.chance(250).then(|| self.rng.any_scale(self.unit));
+        self.then(0, 0, Step::Snapshot { host, number, pause });
+    }
+
+    fn old_directory(&mut self) {
+        let (host, number) = (self.founder(), self.snapshots);
+        self.snapshots += 1;
+        if self.rng.chance(200) {
+            self.checkpoint_at_rest();
+        }
+        self.snapshot(host, number);
+        if self.rng.chance(500) {
+            for spare in self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1]) {
+                self.change(Some(spare), None);
+            }
+            for other in
+                (0..if self.rng.chance(500) { self.founders } else { 0 }).filter(|other| *other != host)
+            {
+                self.change(None, Some(other));
+            }
+        }
+        let longest = self.rng.pick(&[4, 15, 15, 80]);
+        let pause = self.rng.millis(0, longest * 1_000);
+        self.at += pause;
+        self.return_on(host, number, 500);
+    }
+
+    /// Puts a snapshot back. With `risk` per 1000, requests have just been acknowledged that only the primary has besides that member.
+    fn return_on(&mut self, host: usize, number: usize, risk: u64) {
+        if self.rng.chance(risk) {
+            // While a member is isolated, new requests depend on the acknowledgements of the directory that is about to be put back.
+            let (host, lasts) = (self.founder(), self.units(1, 4));
+            self.isolate(0, host, lasts);
+            self.at += lasts;
+            let down = self.units(2, 10);
+            self.kill_primary(0, 0, down);
+        }
+        self.then(0, 0, Step::PutBack { number });
+        self.then(0, 2, Step::Start(host));
+    }
+
+    fn long_tail(&mut self) {
+        let (host, number) = (self.founder(), self.snapshots);
+        self.snapshots += 1;
+        self.then_fault(0, 0, Fault::HandOver { node: host, at_primary: true });
+        self.at += self.unit * 3;
+        let (lasts, count) = (self.units(3, 6), self.rng.pick(&[10, 100, 300]));
+        self.isolate(0, host, lasts);
+        self.then(0, 0, Step::Burst { host, count });
+        self.then(1, 2, Step::Snapshot { host, number, pause: None });
+        let pause = lasts + self.rng.millis(0, 20_000);
+        self.at += pause;
+        self.return_on(host, number, 800);
+    }
+
+    fn late_founder(&mut self) {
+        let late = self.founder();
+        let wiped = (late + 1 + self.rng.index(self.founders - 1)) % self.founders;
+        self.at = self.rng.between(Duration::ZERO, self.unit * 4);
+        let lasts = self.units(6, 15);
+        if self.rng.chance(500) {
+            self.isolate(0, late, lasts);
+        } else {
+            self.then(0, 0, Step::Stop(late));
+        }
+        self.at += lasts;
+        let away: Vec<usize> =
+            (0..self.founders).filter(|host| ![late, wiped].contains(host) && self.rng.chance(900)).collect();
+        away.iter().for_each(|host| self.then(0, 0, Step::Stop(*host)));
+        self.then(0, 0, Step::Wipe { host: wiped, is_listed: true });
+        [late, wiped].into_iter().for_each(|host| self.then(0, 1, Step::Start(host)));
+        away.iter().for_each(|host| self.then(2, 10, Step::Start(*host)));
+    }
+
+    fn change_address(&mut self) {
+        let host = if self.rng.chance(500) { self.founder() } else { self.first_spare };
+        if host == self.first_spare {
+            let remove = self.rng.chance(500).then(|| self.founder());
+            self.change(Some(host), remove);
+        }
+        let pause = self.rng.any_scale(self.unit * 3);
+        self.at += pause;
+        self.then(0, 0, Step::ChangeAddress(host));
+        if self.rng.chance(400) {
+            self.change(Some(self.first_spare + 1), None);
+        }
+        (0..self.rng.pick(&[1, 2]))
+            .for_each(|_| self.then(0, 3, Step::StateAddress { host, is_of_twin: false }));
+    }
+
+    fn replacement(&mut self) {
+        let (hosts, lasts) =
+            ((self.first_spare..self.first_spare + SPARES).collect::<Vec<_>>(), self.units(8, 25));
+        let share = self.rng.pick(&[0, 500, 1000]);
+        for (from, to) in hosts.iter().flat_map(|from| hosts.iter().map(move |to| (*from, *to))) {
+            if from != to && self.rng.chance(share) {
+                self.then_fault(0, 0, Fault::Block { from, to, stop: Stop::Lose, lasts });
+            }
+        }
+        self.then(0, 8, Step::ReplaceAll(hosts));
+        self.at += lasts;
+    }
+
+    fn drill(&mut self) {
+        let victims: Vec<usize> =
+            (self.first_spare..self.first_spare + self.rng.pick(&[1, 2, 2, 3])).collect();
+        let (size, has_same_ids) = (victims.len(), self.rng.chance(700));
+        self.then(0, 0, Step::SecondSet { size, has_same_ids, victims: victims.clone() });
+        for &host in &victims {
+            self.change(Some(host), None);
+            self.at += self.unit * 3;
+        }
+        self.then(2, 8, Step::TakeOver);
+        if self.rng.chance(300) {
+            self.then(2, 12, Step::GiveBack);
+        }
+    }
+
+    fn restore(&mut self) {
+        let (first, hosts, apart) = (self.snapshots, self.first_spare + SPARES, self.rng.pick(&[0, 2, 6, 6]));
+        self.snapshots += hosts;
+        for host in 0..hosts {
+            if host < self.founders {
+                let pause = self.units(0, apart);
+                self.at += pause;
+                if self.rng.chance(if host + 1 == self.founders { 600 } else { 100 }) {
+                    self.checkpoint_at_rest();
+                }
+            }
+            self.snapshot(host, first + host);
+        }
+        self.then(1, 6, Step::RestoreAll { first });
+        let restored = self.at;
+        for host in 0..hosts {
+            // The machine with the newest snapshot often starts late, because the others can then contradict its history.
+            let is_late = self.rng.chance(if host + 1 == self.founders { 700 } else { 150 });
+            let boots = restored + self.units(0, if is_late { 25 } else { 1 });
+            self.faults.push((boots, Fault::Step(Step::Start(host))));
+            self.at = self.at.max(boots);
+        }
+        if self.rng.chance(500) {
+            let down = self.units(2, 10);
+            self.kill_primary(1, 10, down);
+        }
+    }
+
+    fn lose(&mut self, host: usize) {
+        let is_listed = self.rng.chance(600);
+        let step = if self.rng.chance(650) {
+            Step::Wipe { host, is_listed }
+        } else {
+            Step::DamageIdentity { host, is_listed }
+        };
+        self.then(0, 2, step);
+    }
+
+    /// One member is stopped for maintenance, and most of the others lose their directories meanwhile.
+    fn wipe_many(&mut self) {
+        let (stale, is_listed) = (self.founder(), self.rng.chance(400));
+        if self.rng.chance(600) {
+            self.change(None, None);
+            self.at += self.unit * 3;
+        }
+        if self.rng.chance(700) {
+            self.checkpoint_at_rest();
+        }
+        self.then(0, 1, Step::Stop(stale));
+        let pause = self.units(1, 6);
+        self.at += pause;
+        for host in (0..self.founders).filter(|host| *host != stale) {
+            if self.rng.chance(900) {
+                self.then(0, 0, Step::Wipe { host, is_listed });
+            }
+        }
+        (0..self.founders).for_each(|host| self.then(0, 2, Step::Start(host)));
+    }
+}
