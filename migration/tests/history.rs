@@ -41,6 +41,14 @@ impl Set {
         });
     }
 
+    fn until_remembered(&mut self, place: usize) {
+        let others = [1, 2].map(|step| self.dir((place + step) % 3));
+        let remembers = |directory: &PathBuf| {
+            read_record(&OsDisk, directory).unwrap().unwrap().members.iter().any(|known| known.generation > 0)
+        };
+        self.until("the others know of the new directory", |_| others.iter().all(remembers));
+    }
+
     fn secondary(&mut self) -> usize {
         (self.wait_for_primary() + 1) % 3
     }
@@ -164,14 +172,28 @@ fn an_old_directory_learns_before_it_votes() {
     let volume = set.replace(place, None);
     set.replicate_five();
     set.until_all_have(10);
-    let others = [1, 2].map(|step| set.dir((place + step) % 3));
-    let remembers = |directory: &PathBuf| {
-        read_record(&OsDisk, directory).unwrap().unwrap().members.iter().any(|known| known.generation > 0)
-    };
-    set.until("the others know of the new directory", |_| others.iter().all(remembers));
+    set.until_remembered(place);
     set.replace(place, Some(&volume));
     set.until_said(place, &["this directory is an old one"]);
     set.until_all_have(10);
+}
+
+/// With the identity file a directory loses its generation, so the others take it for an old one. It still has to learn its set from them.
+#[test]
+fn a_member_that_has_returned_once_survives_a_damaged_identity_file() {
+    let mut set = Set::serving();
+    let place = set.secondary();
+    set.replace(place, None);
+    set.replicate_five();
+    set.until_all_have(10);
+    set.until_remembered(place);
+    set.cluster.kill(place);
+    let mut bytes = fs::read(set.dir(place).join(IDENTITY_FILE)).unwrap();
+    bytes[100] ^= 1;
+    fs::write(set.dir(place).join(IDENTITY_FILE), bytes).unwrap();
+    set.restart(place);
+    set.replicate_five();
+    set.until_all_have(15);
 }
 
 /// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
@@ -327,9 +349,9 @@ fn a_provisional_identity_yields_to_that_of_the_same_history() {
         set.until("an identity", |set| (0..3).all(|place| identity(set, place).is_some()));
         set.kill_all();
         for place in 1..3 {
-            [IDENTITY_FILE, PROGRESS_FILE]
-                .iter()
-                .for_each(|name| fs::remove_file(set.dir(place).join(name)).unwrap());
+            fs::remove_file(set.dir(place).join(IDENTITY_FILE)).unwrap();
+            let progress = set.dir(place).join(PROGRESS_FILE);
+            progress.exists().then(|| fs::remove_file(progress).unwrap());
             set.restart(place);
         }
         set.replicate_with_retries("replicate-random 5 16 1 10000", 5);

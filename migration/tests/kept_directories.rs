@@ -222,6 +222,24 @@ fn a_directory_with_wanted_members_opens() {
     assert_eq!((votes("members"), votes("wanted")), (Some(false), Some(true)), "{listed}");
 }
 
+/// A cancellation removes the member that the wish has added [V7-56].
+#[test]
+fn a_directory_whose_wish_has_added_a_member_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("added", base.path());
+    inspected(&dir);
+    let mut plan = Plan::with_ids(base.path(), &["101"], &["--admin"]);
+    plan.hosts[0].dir = dir;
+    let mut set = plan.start(&ours());
+    assert_eq!(set.status_when(0, |status| status["count"] == 7)["hash"], "8c262729d319d222");
+    let member = set.members[0].address.to_string();
+    let cancelled = Command::new(RSL).args(["member", "cancel", &member]).output().unwrap();
+    assert!(cancelled.status.success(), "{cancelled:?}");
+    let listed = Command::new(RSL).args(["member", "list", "--json", &member]).output();
+    let listed: Value = serde_json::from_slice(&listed.unwrap().stdout).unwrap();
+    assert_eq!(listed["members"].as_array().unwrap().len(), 1, "{listed}");
+}
+
 /// After a power failure, the newest records are only in the journal. The replica finds it without
 /// the `--journal` option.
 #[test]

@@ -128,12 +128,20 @@ fn a_member_is_demoted_and_another_one_moves() {
         control_port: leases[1].first(),
         ..settings.clone()
     };
-    let mut twin = Host::start(&ours(), twin).unwrap();
-    twin.wait_ready(READY_TIMEOUT).unwrap();
-    assert_has(&member("move", &moved.to_string()).unwrap_err(), "still runs at its old address");
+    let refusal = || {
+        let mut twin = Host::start(&ours(), twin.clone()).unwrap();
+        twin.wait_ready(READY_TIMEOUT).unwrap();
+        let why = member("move", &moved.to_string()).unwrap_err();
+        twin.kill();
+        why
+    };
     set.cluster.kill(place);
-    assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not have its directory");
-    twin.kill();
+    assert_has(&refusal(), "does not have its directory");
+    fs::remove_dir_all(&twin.dir).unwrap();
+    output(Command::new("cp").arg("-a").args([&settings.dir, &twin.dir])).unwrap();
+    set.restart(place);
+    assert_has(&refusal(), "still runs at its old address");
+    set.cluster.kill(place);
 
     *set.cluster.settings_mut(place) = settings;
     set.restart(place);

@@ -324,7 +324,7 @@ fn kept_identity(record: &DirectoryRecord) -> Option<String> {
     let set = record.identity.claim.settled?;
     Some(if record.is_provisional {
         format!(
-            "its identity {set} is provisional: if the set has chosen another one and has the same history, it takes that"
+            "its identity {set} is provisional: if the set has chosen another one, it takes that only when their hashes prove the same history"
         )
     } else {
         format!(

@@ -225,9 +225,9 @@ impl World<'_> {
         self.wake_soon(at);
         let Some(process) = self.process(at) else { return Ok(()) };
         let (node, state) = (&mut process.node, &process.state);
-        let reviewed = Change::review_moves(&probes, &at_old).and_then(|()| {
-            questions.review_newcomers(state, probes, |members, probes| node.introduce(&members, &probes))
-        });
+        let reviewed = questions
+            .review_newcomers(state, probes.clone(), |members, probes| node.introduce(&members, &probes))
+            .and_then(|newcomers| Change::review_moves(&probes, &at_old).map(|()| newcomers));
         let Ok(newcomers) = reviewed else {
             self.trace.note(now, &[54], || format!("wish {index} is refused: {reviewed:?}"));
             return Ok(());

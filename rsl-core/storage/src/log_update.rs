@@ -161,8 +161,7 @@ pub fn update_log(
 /// The same reconfiguration vote with other members. Its relinquish flag is 0, as is its payload unless it is linked, and its
 /// checksum is computed. No vote is linked to it: the next one belongs to another configuration [V7-9] [V7-19].
 pub(super) fn with_members(vote: &Vote, members: &MemberSet) -> Result<Vote, LogUpdateError> {
-    let cookie = vote.reconfiguration().map(|old| old.cookie.clone()).unwrap_or_default();
-    let members = MemberSet { nodes: members.nodes.clone(), cookie };
+    let members = vote.reconfiguration().cloned().unwrap_or_default().succeeded_by(members.nodes.clone());
     let version = vote.version();
     members.verify(version).map_err(|error| LogUpdateError::Members { decree: vote.decree(), error })?;
     let old = vote.header();

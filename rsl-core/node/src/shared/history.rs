@@ -77,6 +77,16 @@ impl History {
         matches!(compare(|decree| self.after(decree), theirs), Some(Comparison::Different(..)))
     }
 
+    /// Whether the hashes of another member prove that it has this history up to its end. Equal stretches without a request prove nothing,
+    /// unless they are all that there is: two sets that have parted earlier may both have been idle.
+    pub(crate) fn is_confirmed_by(&self, theirs: &[(Decree, u64)]) -> bool {
+        let Some(Comparison::Same(first, last)) = compare(|decree| self.after(decree), theirs) else {
+            return false;
+        };
+        last == self.last()
+            && (first.previous() == Decree::ZERO || self.after(first.previous()) != self.after(last))
+    }
+
     /// The known hashes after these decrees, and the first hash, in ascending order.
     fn at(&self, decrees: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
         let decrees = decrees.into_iter().chain([self.sums.first()]);

@@ -43,6 +43,8 @@ impl Engine {
             }
             Role::Initializing => {
                 self.learner.note_answer(&self.cx, learn, &response);
+                let is_ahead = self.window.is_ahead(&self.cx, &self.cx.newest_in(&header));
+                self.admission.note_position(&self.cx, header.member, is_ahead);
                 self.decide_round();
             }
         }

@@ -66,10 +66,11 @@ impl Engine {
             && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
     }
 
-    /// Whether a sole voter that has just started lacks the answer of a non-voting member in this round.
+    /// Whether a sole voter that has just started lacks the entries of a non-voting member, or its answer in this round.
     pub(super) fn awaits_non_voter(&self) -> bool {
-        self.admission.asks_non_voters(&self.cx)
-            && self.cx.peers.keys().any(|member| !self.learner.has_answer(*member))
+        let lacks_answer = || self.cx.peers.keys().any(|member| !self.learner.has_answer(*member));
+        self.admission.trails_non_voter(&self.cx)
+            || (self.admission.asks_non_voters(&self.cx) && lacks_answer())
     }
 
     /// Acts on the answers of the status round.

@@ -171,7 +171,9 @@ impl Engine {
             _ if self.cx.lacks_state => Some(Unready::LacksState),
             Role::Initializing | Role::Preparing if silence == Some(Unready::LogHangs) => silence,
             Role::Preparing => Some(Unready::Election),
-            Role::Initializing if self.learner.is_busy() => Some(Unready::CatchesUp),
+            Role::Initializing if self.learner.is_busy() || self.admission.trails_non_voter(&self.cx) => {
+                Some(Unready::CatchesUp)
+            }
             Role::Initializing if silence == Some(Unready::HigherPromise) => silence,
             Role::Initializing => {
                 let silent: Vec<MemberId> =

@@ -31,10 +31,11 @@ impl Replica {
         let question = Engine::question_for_newcomers(shared.progress.version());
         let asked = change.members.nodes.iter().map(|node| (node, question.clone()));
         let probes = Replica::ask_all(&change, &shared, asked.collect());
-        Replica::check_old_addresses(&change, &shared, &probes)?;
-        wish.newcomers = change.review_newcomers(&shared, probes, |members, probes| {
+        wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         })?;
+        // Its advice is right only when the member's own directory answers at the new address.
+        Replica::check_old_addresses(&change, &shared, &probes)?;
         shared.mailbox.post(LoopMessage::Wish(wish));
         Ok(())
     }

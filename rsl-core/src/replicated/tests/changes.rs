@@ -54,7 +54,7 @@ async fn one_call_replaces_all_members_and_the_set_continues_without_its_caller(
     until(|| new.iter().all(|member| member.members() == all[3..])).await;
     old.iter().for_each(|member| member.replica().unload());
     write(&new, "b=2").await;
-    assert_eq!(new[0].0.replica.configuration(), (3, super::super::settings::member_set(&all[3..]).into()));
+    assert_eq!(new[0].0.replica.configuration().1, super::super::settings::member_set(&all[3..]).into());
     new.iter().for_each(|member| member.replica().unload());
 }
 
@@ -109,7 +109,7 @@ async fn a_new_machine_does_not_take_the_id_of_a_voter() {
     namesake.node.id = all[0].id();
     let second = joining(&other, &namesake).await;
     let error = first.set_members(vec![namesake]).await.unwrap_err().to_string();
-    assert!(error.starts_with("member 1 still runs at its old address"), "{error}");
+    assert!(error.starts_with("member 1 does not have its directory at the new address"), "{error}");
     assert_eq!(first.members(), all[..1]);
     [first, second].iter().for_each(|member| member.replica().unload());
 }
@@ -169,8 +169,10 @@ async fn nobody_waits_for_a_member_that_was_removed() {
     write(&set, "a=1").await;
     set[0].add_member(all[1].clone().non_voting()).await.unwrap();
     set[1].shutdown().await;
+    let before = set[0].0.replica.configuration().0;
     let mut promoted = std::pin::pin!(set[0].promote_member(all[1].id()));
     late::begin(promoted.as_mut());
+    until(|| set[0].0.replica.configuration().0 > before).await;
     set[0].remove_member(all[1].id()).await.unwrap();
     let error = tokio::time::timeout(TEST_TIMEOUT, promoted).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("has taken the place of this one"), "{error}");

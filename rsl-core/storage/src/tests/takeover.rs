@@ -176,7 +176,8 @@ fn beside_legacy_members_the_hashes_are_bound_to_their_checkpoint() {
         save_state(b"first");
         let mut record = read_record(&disk, &root()).unwrap().unwrap();
         (record.is_provisional, record.past.history) = (is_provisional, vec![(Decree(0), 0), (Decree(7), 5)]);
-        record.checkpoint = crate::checkpoint_fingerprint(&disk, &root(), Some(Decree(7)));
+        record.checkpoint =
+            crate::checkpoint_fingerprint(&disk, &root(), is_provisional.then_some(Decree(7)));
         directory.write_record(&record).unwrap();
         assert_eq!(directory.take_over().unwrap(), []);
 

@@ -180,9 +180,13 @@ impl IdentityState {
     }
 
     /// Whether the directory gives up its provisional identity for this one. The members choose another identity when they are swapped
-    /// a second time, unless enough of them still have the first [V7-48].
-    pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder) -> bool {
-        let agrees = |stated: Statement| !self.history.lock().differs_from(&stated.history);
+    /// a second time, unless enough of them still have the first. A set that was restored from copies of legacy directories has a
+    /// provisional identity too, so only a proof of the same history counts [V7-48].
+    pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder, committed: Decree) -> bool {
+        let agrees = |stated: Statement| {
+            let history = self.history.lock();
+            history.last() >= committed && history.is_confirmed_by(&stated.history)
+        };
         self.record.is_provisional
             && self.writing.is_none()
             && self.differs().is_none()

@@ -100,7 +100,7 @@ impl Member {
             && (kind, from.direction) == (Kind::Reminder, Direction::Outbound)
             && let Some(set) = identity.machine.caller(&from, member).and_then(|caller| caller.settled)
             && let Named::Reminder(_, reminder) = message.clone().into()
-            && identity.yields_to(set, &reminder)
+            && identity.yields_to(set, &reminder, cx.core.passed())
             && !cx.state.stored.is_on()
         {
             tracing::warn!(
@@ -314,10 +314,15 @@ impl Member {
         if from.direction == Direction::Outbound && cx.members.contains(member) {
             self.refusals.unheard.insert(member);
         }
+        let has_lost_identity = |caller: Caller| caller.settled.is_none() && caller.supplement.is_some();
         match refusal {
             // A sender without an identity ignores refusals from members that it does not list. An invitation gives it the identity.
             Refusal::OldDirectory if kind == Kind::JoinRequest => {
                 cx.events.push(Event::Message { from, message: message.clone() })
+            }
+            // A sender that has lost its identity file needs answers to adopt the set's identity, and heeds the refusal only then.
+            Refusal::OldDirectory if arrival.caller.is_some_and(has_lost_identity) => {
+                self.answer_only(cx, from, message)
             }
             // An earlier release would act on an answer, although its directory is old.
             Refusal::OldDirectory => {}
@@ -346,19 +351,15 @@ impl Member {
         let (history, mut reminder) = (cx.state.history.lock(), Reminder::default());
         let has_demand = is_member && lacks && identity.generations.remind(&caller, &mut reminder);
         let mut statement = identity.statement(&cx.core, &history);
-        let answer =
-            arrival.statement.filter(|_| is_member).and_then(|theirs| history.answer(&theirs.history));
-        statement.history = answer.filter(|answer| answer.len() > 1).unwrap_or(statement.history);
-        if refusal == Some(Refusal::OtherSet)
+        let may_yield = refusal == Some(Refusal::OtherSet)
             && identity.is_provisional()
             && !cx.core.must_relearn()
-            && !cx.state.differs()
-        {
-            let continues = |theirs: &Statement| {
-                history.answer(&theirs.history).is_some() && !history.differs_from(&theirs.history)
-            };
-            reminder.continues_history = arrival.statement.map(continues);
-        }
+            && !cx.state.differs();
+        let theirs = arrival.statement.filter(|_| is_member || may_yield);
+        let answer = theirs.and_then(|theirs| history.answer(&theirs.history));
+        let continues = |theirs: &Statement| answer.is_some() && !history.differs_from(&theirs.history);
+        reminder.continues_history = theirs.filter(|_| may_yield).map(continues);
+        statement.history = answer.filter(|answer| answer.len() > 1).unwrap_or(statement.history);
         (reminder.incarnation, reminder.refusal, reminder.statement) =
             (caller.incarnation, refusal, Some(statement));
         let to = match arrival.from.direction {

@@ -38,6 +38,23 @@ fn a_difference_outlives_a_restart_from_a_later_checkpoint() {
     }
 }
 
+/// [V7-48]
+#[test]
+fn only_equal_requests_up_to_the_end_confirm_a_history() {
+    let confirms =
+        |set: &History, old: &History| old.is_confirmed_by(&set.answer(&old.stated(None)).unwrap());
+    let (old, set) = (new(165, 0), new(1500, 0));
+    assert!(confirms(&set, &old) && !confirms(&new(1500, 150), &old));
+    let restarted = History::resume(Decree(1500), &new(1500, 150).to_store([Decree(1500)]));
+    assert!(!confirms(&restarted, &old), "it has no hash for the end");
+
+    let idle = |mut history: History| {
+        (101..=120).for_each(|decree| history.add(&vote(decree, &VoteContent::default())));
+        history
+    };
+    assert!(!confirms(&idle(new(100, 7)), &idle(History::resume(Decree(100), &[]))));
+}
+
 /// [V7-47]
 #[test]
 fn what_precedes_a_checkpoint_without_a_hash_is_unknown() {

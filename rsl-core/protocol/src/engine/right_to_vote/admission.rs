@@ -12,7 +12,7 @@ mod progress;
 mod rule;
 mod wait;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::newcomers::Newcomers;
@@ -151,6 +151,8 @@ pub(in crate::engine) struct Admission {
     has_founded: bool,
     /// When the directory has started as a sound one, until it first takes part. No member has confirmed that it is not an old copy.
     unconfirmed_since: Option<Instant>,
+    /// The non-voting members whose last answer in that time has shown more than this log has.
+    ahead: BTreeSet<MemberId>,
 }
 
 impl Admission {
@@ -158,6 +160,7 @@ impl Admission {
         let loss = Loss::recover(disk, run, now);
         Admission {
             unconfirmed_since: (loss.is_none() && disk.relearn.is_none()).then_some(now),
+            ahead: BTreeSet::new(),
             relearn: disk.relearn,
             loss,
             newcomers: Newcomers::default(),
@@ -174,7 +177,22 @@ impl Admission {
     /// Whether a sole voter still asks its non-voting members before it leads. Only they can know that its directory is old [V7-46].
     pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
         let is_recent = |since| cx.now.since(since) < NON_VOTER_DELAYS * cx.settings.election_delay;
-        cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)
+        (cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)) || self.trails_non_voter(cx)
+    }
+
+    /// Whether a sole voter has been told of entries that it still lacks. They may be acknowledged ones, so no time ends this wait.
+    pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
+        cx.decides_alone()
+            && self.unconfirmed_since.is_some()
+            && self.ahead.iter().any(|member| cx.peers.contains_key(member))
+    }
+
+    pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, is_ahead: bool) {
+        if is_ahead && self.asks_non_voters(cx) {
+            self.ahead.insert(member);
+        } else {
+            self.ahead.remove(&member);
+        }
     }
 
     /// The replica has got past its first status rounds.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::harness::*;
 use crate::engine::handover::spread_primary;
-use crate::engine::{Absence, CheckpointInfo, Command, Event, Report, Role, Unready};
+use crate::engine::{Absence, CheckpointInfo, Command, Effect, Event, FetchOutcome, Report, Role, Unready};
 use crate::types::{Ballot, Configuration, Decree, MemberSet, Position};
 use crate::wire::{Kind, Message, Named, StatusResponse};
 
@@ -48,6 +48,12 @@ fn a_sole_voter_asks_its_non_voting_members_before_it_leads() {
         (Role::Initializing, 1),
         "it fetches what it lacks"
     );
+    let Some(Effect::Fetch { fetch, .. }) = voter.fetches.pop_front() else { panic!() };
+    voter.give(vec![Event::FetchEnded { fetch, outcome: FetchOutcome::VotesEnded { empty: true } }]);
+    voter.receive(2, status_response(held, held, 2, 0));
+    voter.receive(3, status_response(at(9, 2, 1), held, 3, 0));
+    voter.wait(20 * settings(1).election_delay);
+    assert_eq!(voter.engine.role(), Role::Initializing, "a failed fetch does not make the entries go away");
 
     let (mut voter, delay) = (start(), settings(1).election_delay);
     voter.wait(4 * delay);

@@ -139,7 +139,7 @@ fn own_messages() -> Vec<(Named, Message)> {
                 sender(),
                 crate::wire::MemberNote { configuration: 3, is_ready: true, ..Default::default() },
             ),
-            Message::Prepare(carrier(14, &[3, 1, 0], b"\0\0\0")),
+            Message::Prepare(carrier(14, &[3, 1, 0], b"\0\0\0\0")),
         ),
         (
             Named::Successor(sender(), "7".parse().unwrap()),
