@@ -196,6 +196,30 @@ fn a_member_that_has_returned_once_survives_a_damaged_identity_file() {
     set.until_all_have(15);
 }
 
+/// The voter has served from a snapshot while its standby was down, which nobody could notice. The standby's log is the longer one.
+#[test]
+fn a_sole_voter_takes_nothing_from_another_history() {
+    let mut plan = Plan::new(2, &["--new-service", "--admin"]);
+    plan.hosts[1].extra.push("--new-api".to_owned());
+    plan.hosts[0].members.truncate(1);
+    let mut set = plan.start(&ours());
+    set.replicate_five();
+    let (voter, standby) = (set.dir(0), set.members[1].to_string());
+    succeeds(Command::new(RSL).args(["member", "add", "--non-voting"]).arg(&voter).arg(standby));
+    set.cluster.kill(0);
+    let snapshot = set.path("snapshot");
+    succeeds(Command::new("cp").arg("-a").args([&voter, &snapshot]));
+    set.restart(0);
+    set.replicate("replicate-random 60 16 1 10000", 60);
+    set.status_when(1, |status| status["count"] == 65);
+    set.cluster.kill(1);
+    set.replace(0, Some(&snapshot));
+    set.replicate("replicate-random 5 17 1 10000", 5);
+    set.cluster.kill(0);
+    [1, 0].into_iter().for_each(|place| set.restart(place));
+    assert_eq!(set.status_when(0, |status| status["isPrimary"] == true)["count"], 10);
+}
+
 /// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
 #[test]
 fn deleted_files_are_replaced() {

@@ -168,8 +168,8 @@ impl Start<'_> {
         if let Some(resume) = &resume {
             self.check_stored_state(resume, &restored.recovered)?;
         }
-        if let (GivenList::GrowsSoleMember, Some(record)) = (list, &mut identity) {
-            opening::found_longer_list(&directory, record, &restored.recovered)?;
+        if let (GivenList::GrowsSoleMember, Some(given), Some(record)) = (list, self.members, &mut identity) {
+            opening::found_longer_list(given, &directory, record, &restored.recovered)?;
         }
         log_notes(&restored.notes, is_first);
         if let Some(given) = self.members {

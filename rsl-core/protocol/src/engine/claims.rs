@@ -60,6 +60,8 @@ impl fmt::Display for Claim {
 pub(super) enum Subject {
     /// The set has a later configuration.
     Configuration,
+    /// The same, in messages that have caused many JoinRequests. The invitations that answer those may be a long way behind.
+    UnansweredJoin,
     /// This replica's configuration is defunct.
     Defunct,
     /// The member has accepted a vote that this replica does not have.
@@ -94,7 +96,9 @@ pub(super) struct Claims {
 impl Claims {
     /// Forgets reports about the previous configuration.
     pub(super) fn configuration_changed(&mut self) {
-        self.ignored.retain(|(_, subject), _| !matches!(subject, Subject::Configuration | Subject::Defunct));
+        self.ignored.retain(|(_, subject), _| {
+            !matches!(subject, Subject::Configuration | Subject::UnansweredJoin | Subject::Defunct)
+        });
         self.join_requests.clear();
         self.objections.clear();
     }
@@ -158,7 +162,10 @@ impl Claims {
         if cx.configuration.number == 0 {
             return true;
         }
-        if !self.may_act_on(cx, member, Subject::Configuration) {
+        if ![Subject::Configuration, Subject::UnansweredJoin]
+            .iter()
+            .all(|subject| self.may_act_on(cx, member, *subject))
+        {
             return false;
         }
         let is_member = |other| cx.peers.contains_key(&other);
@@ -167,7 +174,7 @@ impl Claims {
         *requests += 1;
         if *requests > MAX_JOIN_REQUESTS {
             *requests = 0;
-            self.back_off(cx, out, member, Subject::Configuration, Claim::Configuration(configuration));
+            self.back_off(cx, out, member, Subject::UnansweredJoin, Claim::Configuration(configuration));
         }
         true
     }

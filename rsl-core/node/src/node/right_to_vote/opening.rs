@@ -202,24 +202,27 @@ pub(crate) fn check_list(
     } else if !(has_grown || files.logs.is_empty() || record.past.is_cleaned) {
         return Ok(GivenList::Other);
     }
-    let was_alone = has_grown && recorded.len() == 1;
+    if has_grown && recorded.len() == 1 {
+        return Ok(GivenList::GrowsSoleMember);
+    }
     record.past.list = given;
     directory.write_record(record).map_err(failed)?;
-    Ok(if was_alone { GivenList::GrowsSoleMember } else { GivenList::Fits })
+    Ok(GivenList::Fits)
 }
 
 /// Makes the sound directory of a set of one the founder of the longer list. It has the whole history and has never voted with that list,
-/// so the added members may begin from it, even if they are a majority [V7-54].
+/// so the added members may begin from it, even if they are a majority. One write records both, because a start may be interrupted [V7-54].
 pub(crate) fn found_longer_list(
+    given: &MemberSet,
     directory: &Directory,
     record: &mut DirectoryRecord,
     recovered: &Recovered,
 ) -> Result<(), DirectoryError> {
-    if recovered.relearn.is_some() || recovered.voting_configuration.number != 1 {
-        return Ok(());
+    record.past.list = ListHash::entries(given);
+    if recovered.relearn.is_none() && recovered.voting_configuration.number == 1 {
+        record.past.voted_in = 0;
+        record.past.found(recovered.accepted.position());
     }
-    record.past.voted_in = 0;
-    record.past.found(recovered.accepted.position());
     directory
         .write_record(record)
         .map_err(|source| DirectoryError::Io { path: directory.path().to_owned(), source })

@@ -3,7 +3,7 @@
 //! The receiver judges the sender by its statements on the connection: first its set, address and list of members, then its history, then
 //! its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::generations::Held;
@@ -31,6 +31,8 @@ pub(crate) struct Refusals {
     unheard: BTreeSet<MemberId>,
     /// When a member has last said that it knows this member id at another address.
     elsewhere_at: Option<Instant>,
+    /// When each member has last said that it has another history than this replica.
+    other_history_at: BTreeMap<MemberId, Instant>,
 }
 
 impl Refusals {
@@ -41,6 +43,14 @@ impl Refusals {
 
     pub(crate) fn enter(&mut self, members: &MemberSet) {
         self.unheard.retain(|member| members.contains(*member));
+        self.other_history_at.retain(|member, _| members.contains(*member));
+    }
+
+    /// Whether this is the status that follows a refusal for another history. The engine would fetch that history, and append it to its own.
+    fn is_of_other_history(&self, now: Instant, message: &Message) -> bool {
+        let refused_at = self.other_history_at.get(&message.header().member);
+        message.kind() == Kind::StatusResponse
+            && refused_at.is_some_and(|at| now.since(*at) < REFUSAL_LIFETIME)
     }
 
     /// Whether to drop an outgoing invitation, because this replica is a duplicate of a member that runs elsewhere. An empty member would
@@ -440,6 +450,8 @@ impl Member {
         // A member of an earlier configuration may only have missed that this one has moved, and needs its invitation.
         if reminder.refusal == Some(Refusal::Elsewhere) && theirs >= cx.core.reached().1 {
             self.refusals.elsewhere_at = Some(now);
+        } else if reminder.refusal == Some(Refusal::OtherHistory) && cx.members.contains(member) {
+            self.refusals.other_history_at.insert(member, now);
         }
         // A member with another history cannot show that this directory is old, unless it is in a later configuration.
         // The reminder's own hashes are compared too, because it may be the first that this replica hears of the sender's process.
@@ -483,6 +495,7 @@ impl Member {
         }
         match (&message, announcement) {
             _ if cx.state.differs() => return self.answer_only(cx, from, &message),
+            _ if self.refusals.is_of_other_history(now, &message) => return,
             _ if identity.has_other_list_for(cx.core.reached().1.max(message.header().configuration)) => {
                 return self.answer_only(cx, from, &message);
             }

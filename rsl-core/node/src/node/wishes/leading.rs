@@ -18,14 +18,16 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
+/// The last round of notes that was heard of each member.
+type Rounds = Vec<(MemberId, u64)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The term of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<(Term, bool)>,
     /// The rounds that it had heard at a moment of this term. It confirms them when a majority has followed it since.
-    confirming: Option<(Term, Moment, Vec<(MemberId, u64)>)>,
-    confirmed: Vec<(MemberId, u64)>,
+    confirming: Option<(Term, Moment, Rounds)>,
+    confirmed: Rounds,
     /// Since when a step has been due. The step needs messages from after this moment, because a member may have died just before.
     due_since: Option<Moment>,
     /// The term in which this primary has begun a handover, and when.
@@ -38,7 +40,7 @@ pub(super) struct Word {
     pub(super) obstacle: Option<Obstacle>,
     /// The member whose offer has that obstacle.
     pub(super) asker: Option<MemberId>,
-    pub(super) confirmed: Vec<(MemberId, u64)>,
+    pub(super) confirmed: Rounds,
 }
 
 impl Leading {

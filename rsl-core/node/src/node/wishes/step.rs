@@ -50,11 +50,18 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     };
     let moved =
         |old: &Node| Some(wanted.get(old.id).filter(|new| !is_same_entry(old, new))?.voting(old.is_voting()));
-    let mut next = present.clone();
-    if present.nodes.iter().any(|old| moved(old).is_some()) {
-        next.nodes = present.nodes.iter().map(|old| moved(old).unwrap_or_else(|| old.clone())).collect();
-        return change(next);
+    let moving = ids(present, |old| moved(old).is_some());
+    let move_of = |movers: &[MemberId]| {
+        let entry =
+            |old: &Node| moved(old).filter(|_| movers.contains(&old.id)).unwrap_or_else(|| old.clone());
+        change(MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() })
+    };
+    if !moving.is_empty() {
+        // All at once, because two members may have traded addresses. One by one, if the others would be no majority meanwhile.
+        let mut steps = std::iter::once(&moving[..]).chain(moving.chunks(1)).map(move_of);
+        return steps.find(|step| matches!(step, Step::Change(_))).unwrap_or_else(|| move_of(&moving));
     }
+    let mut next = present.clone();
     let joiners: Vec<&Node> = wanted.nodes.iter().filter(|node| !present.contains(node.id)).collect();
     if joiners.is_empty() {
         next = wanted.clone();

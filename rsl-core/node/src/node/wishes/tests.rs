@@ -104,6 +104,7 @@ fn a_move_comes_first() {
     assert_eq!(step("1 2 3 + 4n > 1 2 4", "1 2 4m", ["3 4", "4", "", ""]), change("1 2 3 4mn"));
     assert_eq!(step("1 + 2n > 1 2", "1m 2", ["2", "2", "", ""]), change("1m 2n"));
     assert_eq!(step("1 2 3", "1 2m 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("2 3"))));
+    assert_eq!(step("1 2 3", "1 2m 3m", ["3", "", "", ""]), change("1 2 3m"));
 }
 
 #[test]

@@ -173,7 +173,9 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
         // The caller may ask this member for the members next.
         WishState::Recorded(Obstacle::Changing)
     } else if status.role == Role::Inactive {
-        WishState::Done
+        // The caller may end this member next, and until the new configuration has begun it may be the only one with the last step.
+        let has_begun = status.defunct >= lists.number.saturating_sub(1);
+        if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {
         WishState::Recorded(Obstacle::CatchUp(behind))
     } else if view.takes_part {

@@ -284,6 +284,16 @@ fn join_requests_end() {
     assert_eq!(replica.sent_messages(), ["3: JoinRequest 0@0."], "after a pause again");
 }
 
+/// A busy set sends more votes than that limit before the first invitation arrives [PROTO-152].
+#[test]
+fn a_late_invitation_counts_after_the_last_join_request() {
+    let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
+    let later = Header { configuration: 2, ..header(at(7, 3, 3), 3) };
+    (0..100).for_each(|_| replica.receive(3, Message::VoteAccepted(later)));
+    replica.receive(3, Message::Join(Join { header: later, learn_port: 1, log: LogRange::default() }));
+    assert_eq!(replica.fetches.len(), 1);
+}
+
 fn restarted(change: impl FnOnce(&mut Recovered)) -> TestReplica {
     let mut disk = recovered(&configuration(1..=3), at(5, 3, 2), ballot(3, 2));
     change(&mut disk);
