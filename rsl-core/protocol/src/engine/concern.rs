@@ -33,6 +33,10 @@ impl Engine {
             Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }
+            // The acknowledgement may show a successor for a primary that hangs.
+            Event::Message { message: Message::VoteAccepted(_), .. } if self.pace.stands_still(&self.cx) => {
+                Concern::Everything
+            }
             Event::Message { message: Message::VoteAccepted(ack), .. }
                 if leads && ack.ballot == self.cx.promised && ack.decree == self.cx.passed =>
             {

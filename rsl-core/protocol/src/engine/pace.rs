@@ -57,11 +57,17 @@ impl Pace {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };
         }
         self.was_busy = !cx.execution_is_idle();
-        cx.settings.watches_execution
-            && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
+        self.stands_still(cx)
             && self.members.iter().any(|(member, known)| {
                 known.executed > cx.executed || (cx.follows(*member) && !reports(*member))
             })
+    }
+
+    /// Whether the own execution has had work, and has not advanced for a majority timeout.
+    pub(super) fn stands_still(&self, cx: &Context) -> bool {
+        cx.settings.watches_execution
+            && self.was_busy
+            && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
     }
 
     /// Whether a member has executed nearly as much as this primary, as far as it has said that.
