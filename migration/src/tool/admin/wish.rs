@@ -129,6 +129,6 @@ fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Res
         Ok(waits(bar, last.obstacle.as_ref().unwrap_or(&Obstacle::Changing)))
     });
     watched.map_err(|why| {
-        format!("{why}; the set continues by itself: `rsl member list` shows how far it is, and `rsl member cancel` ends the change")
+        format!("{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change")
     })?
 }

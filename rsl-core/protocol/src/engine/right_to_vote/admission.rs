@@ -149,7 +149,7 @@ pub(in crate::engine) struct Admission {
     noted: Noted,
     /// Its last admission was that of a founder.
     has_founded: bool,
-    /// When the directory has started as a sound one, until it first takes part. No member has confirmed that it is not an old copy.
+    /// When the directory has started as a sound one, until it participates. No member has confirmed that it is not an old copy.
     unconfirmed_since: Option<Instant>,
     /// The non-voting members whose last answer in that time has shown more than this log has.
     ahead: BTreeSet<MemberId>,
