@@ -148,11 +148,9 @@ impl World<'_> {
         kind: FetchKind,
     ) -> Check {
         let request = request.encode().map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
-        let source = self
-            .network
-            .addresses
-            .find(end.node, from)
-            .expect("a replica knows only the addresses of machines");
+        // The machine may have moved since its last answer. Nobody listens at its old address then.
+        let found = self.network.addresses.find(end.node, from);
+        let source = found.unwrap_or(end.node);
         self.trace.note(self.now, &[11, end.node as u64, source as u64], || {
             format!("node {} fetches {kind:?} from {source}", end.node)
         });
@@ -175,7 +173,7 @@ impl World<'_> {
         }
         process.transfers.insert(fetch, transfer);
         let pause = self.rng.millis(0, 30);
-        self.after(pause, Event::Serve(end, fetch));
+        self.after(pause, if found.is_some() { Event::Serve(end, fetch) } else { Event::TransferFails(end, fetch) });
         Ok(())
     }
 

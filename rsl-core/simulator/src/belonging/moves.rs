@@ -77,7 +77,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What the primary's wish waits for, if all its members run with sound or new directories.
+    /// What the primary's wish waits for, if all its members run with sound or new directories, and none serves another history.
     pub(super) fn overdue_wish(&self, primary: usize) -> Option<String> {
         let process = self.nodes[primary].process.as_ref()?;
         let state = process.node.wanted(process.clock.shows(self.now));
@@ -88,6 +88,7 @@ impl World<'_> {
                     && !known.has_stopped()
                     && !known.has_suffered
                     && !self.account.relisted.contains(&host)
+                    && self.follows_set(host)
             })
         };
         let is_clean =
