@@ -372,7 +372,7 @@ extern "C" {
 // Notes why the callback fails that runs on this thread. Returns what that callback should return.
 int32_t RSL_CALL rsl_callback_failed(const char *why);
 
-// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if this member has applied
+// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if the set has applied
 // it before, or if the service declares versions. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
 

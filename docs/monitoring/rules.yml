@@ -73,7 +73,7 @@ groups:
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} knows that members of its set have different states"
           description: "The same commands have had different results. `rsl check` names the members that differ."
-          runbook: "docs/RECOVERY.md#a-service-that-is-not-deterministic"
+          runbook: "docs/RECOVERY.md#a-state-contradicts-the-log"
       - alert: RslAnswersDiffer
         expr: rsl_answers_differ == 1
         labels:

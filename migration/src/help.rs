@@ -13,7 +13,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
         &["status", "monitor", "member", "transfer", "checkpoint", "backup", "settings", "completions"],
     ),
     ("Look at files, and recover from a loss", &["inspect", "verify", "restore", "recover", "vouch"]),
-    ("Find and repair the mistakes of a service", &["check", "take-state", "skip", "reset-time"]),
+    (
+        "Find and repair the mistakes of a service",
+        &["check", "choose-state", "take-state", "skip", "reset-time"],
+    ),
     ("Swap the legacy library for this one", &["check-upgrade", "upgrade", "convert"]),
     ("Try it", &["demo", "bench"]),
     ("Test a host, or work on the library", &["conformance", "replica", "legacy-model", "decode"]),

@@ -22,9 +22,10 @@ const COMPLETE: &[&str] =
     &["wire.md", "storage.md", "protocol.md", "transfer.md", "api.md", "cabi.md", "managed.md", "tls.md"];
 
 /// The simulator's steps: what follows "simulator" in the name, the seeds, and the profile.
-const SIMULATIONS: [(&str, &str, &str); 7] = [
+const SIMULATIONS: [(&str, &str, &str); 8] = [
     (", with any faults together", "0..2000", "swarm"),
     (", with the slips of operators", "0..700", "belonging"),
+    (", with releases of a service", "0..200", "releases"),
     ("", "0..800", "ci"),
     (", with old replicas", "0..240", "mixed"),
     (", with many votes in flight", "0..400", "pipelining"),

@@ -92,7 +92,7 @@ public interface ITimedState
     DateTimeOffset? Alarm();
 }
 
-/// <summary>A state that is compared with those of the other members. One that differs from a majority stops serving.</summary>
+/// <summary>A state that is compared with those of the other members. One that contradicts a digest in the log stops serving.</summary>
 public interface IDigestState
 {
     /// <summary>
@@ -113,8 +113,8 @@ public interface IPositionedState
 public interface IVersionedState : IReplicatedState
 {
     /// <summary>
-    /// Tells the version of the set, after a load and before each batch. An old command must keep its old meaning, and Save its old
-    /// form, until this is the version of the change.
+    /// Tells the version of the set, after a load and before each batch. An old command must keep its old meaning until this is the
+    /// version of the change.
     /// </summary>
     void UseSetVersion(uint version);
 }

@@ -22,6 +22,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     };
     vec![
         trial("a_set_survives_the_mistakes_of_its_service", a_set_survives_the_mistakes_of_its_service),
+        trial("the_operator_chooses_between_two_builds", the_operator_chooses_between_two_builds),
         trial("a_command_that_ends_the_process_is_named", a_command_that_ends_the_process_is_named),
         trial("a_kept_directory_with_a_skip_opens", a_kept_directory_with_a_skip_opens),
     ]
@@ -178,6 +179,22 @@ fn a_key_is_deleted(set: &mut Set) {
     until(|| set.metric(3, "rsl_states_differ") == Some(1.0));
     set.restart(3, 3);
     assert_eq!(set.ask(1, "read").as_deref(), Ok(r#"{"a":"1","b":"2","c":"good","d":"4"}"#));
+}
+
+/// Member 3 draws badly in version 1, and the others have version 2 [V7-58].
+fn the_operator_chooses_between_two_builds() {
+    let mut set = Set::start(3, 1);
+    until(|| set.output(3).contains("a new version of its service"));
+    [1, 2].into_iter().for_each(|id| set.restart(id, 2));
+    until(|| set.ids().all(|id| set.metric(id, "rsl_ready") == Some(1.0)));
+    assert_eq!(set.write(1, r#"{"Draw":"c"}"#), "good");
+    until(|| [1, 2].iter().all(|id| set.output(*id).contains("run `rsl choose-state MEMBER ID`")));
+    says(set.rsl("choose-state data/1 9"), false, "there is no member 9");
+    says(set.rsl("choose-state data/1 3"), true, "all members have the state of member 3");
+    all_read(&mut set, r#"{"c":"bad"}"#);
+    says(set.rsl("inspect data/3 --commands"), true, "chosen-digest=");
+    set.restart(1, 2);
+    all_read(&mut set, r#"{"c":"bad"}"#);
 }
 
 /// [V7-52]

@@ -325,8 +325,9 @@ impl World<'_> {
             process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
         };
         // A checkpoint that waits for an agreed digest is abandoned when the next one is due [V7-58].
-        let gives_way =
-            |process: &Process| process.state.order.lock().stands_at_save() || process.state.differs();
+        let gives_way = |process: &Process| {
+            process.state.order.lock().stands_at_save() || process.node.difference().is_some()
+        };
         let may_fail = may_fail
             || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))
             || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))

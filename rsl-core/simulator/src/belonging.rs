@@ -47,7 +47,7 @@ use rsl_core_protocol::types::{Ballot, Instant, SetId};
 pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Node {
-    fn admits_requests(&self) -> bool {
+    pub(crate) fn admits_requests(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.state.admission.is_open())
     }
 

@@ -88,6 +88,24 @@ impl World<'_> {
         }
     }
 
+    /// Upgrades each member that says that it can get a state only from newer builds.
+    pub(super) fn upgrade_where_needed(&mut self) {
+        for node in 0..self.nodes.len() {
+            let Some(process) =
+                self.nodes[node].process.as_ref().filter(|process| process.state.progress.lacks_state())
+            else {
+                continue;
+            };
+            let why = process.node.unready(process.clock.shows(self.now));
+            if self.plan.service.has_versions
+                && why.is_some_and(|why| why.contains("upgrade this member too"))
+            {
+                self.nodes[node].build.version = NEWEST_VERSION;
+                self.crash(node, Crash::Kill, Duration::ZERO);
+            }
+        }
+    }
+
     /// Handles a member that its build has stopped. If the build is too old, the operator installs a newer one, as the message says.
     pub(super) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
@@ -105,12 +123,18 @@ impl World<'_> {
     }
 
     /// Checks that a node reports no difference unless one was planted, and that it names only the planted position.
-    pub(super) fn check_service(&self, node: usize) -> Check {
-        let Some(process) = &self.nodes[node].process else { return Ok(()) };
+    pub(super) fn check_service(&mut self, node: usize) -> Check {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
-            return self.check_release(node, process);
+            return self.check_release(node);
         }
+        let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let now = process.clock.shows(self.now);
+        if process.machine.service().is_some_and(|service| service.is_spoiled()) {
+            return Err(Violation::new(
+                "V7-63",
+                format!("node {node} has loaded the state of a newer build"),
+            ));
+        }
         if !process
             .node
             .service_status(now)
@@ -129,12 +153,12 @@ impl World<'_> {
         if is_right { Ok(()) } else { Err(Violation::new("V7-49", format!("node {node} says: {found}"))) }
     }
 
-    fn members(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
+    pub(super) fn members(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
         self.nodes[..self.plan.initial].iter().map(|node| node.process.as_ref())
     }
 
     /// Whether all members run with their state, and have no repair under way.
-    fn are_all_working(&self) -> bool {
+    pub(super) fn are_all_working(&self) -> bool {
         let works = |process: &Process| {
             let findings = process.node.findings(process.clock.shows(self.now));
             !findings.has_stopped && !findings.is_under_repair && !process.state.progress.lacks_state()
@@ -143,7 +167,7 @@ impl World<'_> {
     }
 
     /// Gives a running member an order. Returns whether the member accepts it.
-    fn order(&mut self, node: usize, order: Order) -> bool {
+    pub(super) fn order(&mut self, node: usize, order: Order) -> bool {
         let (Some(end), now) = (self.end(node), self.now) else { return false };
         let is_taken = self
             .process(end)
@@ -172,10 +196,11 @@ impl World<'_> {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
             self.nodes.iter().for_each(|node| node.disk.set_broken(false));
         }
+        self.upgrade_where_needed();
         self.course.position = self.checker.population.planted.first().copied();
         let is_over = match (incident, self.course.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
-            (Incident::BadRelease(flaw), _) => self.roll_out(flaw),
+            (Incident::BadRelease(flaw), _) => self.roll_out(flaw)?,
             (Incident::TimeAhead, _) => self.reset_time(),
             (Incident::Poison { immune }, _) => self.skip_poison(immune),
             (Incident::BadBuild { node }, _) => self.skip_alone(node),
@@ -248,6 +273,7 @@ impl World<'_> {
     fn take_states(&mut self, position: Position) -> bool {
         let Some(all) = self.members().collect::<Option<Vec<_>>>() else { return false };
         let local = |process: &Process| process.clock.shows(self.now);
+        let has_stopped = |process: &Process| process.state.differs() || process.state.progress.is_refuted();
         let has_strayed =
             |node: usize| all[node].machine.service().is_some_and(|service| service.has_strayed());
         let repairing =
@@ -257,10 +283,10 @@ impl World<'_> {
             let pending =
                 read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default().pending;
             let is_stuck = (0..all.len()).any(|other| {
-                all[other].state.differs()
+                has_stopped(all[other])
                     && (other == node || pending == Some(Repair::TakeState(member(other))))
             });
-            let source = (0..all.len()).find(|source| *source != node && !all[*source].state.differs());
+            let source = (0..all.len()).find(|source| *source != node && !has_stopped(all[*source]));
             if let Some(source) = source.filter(|_| is_stuck) {
                 self.order(node, Order::TakeState(member(source)));
             }
@@ -281,12 +307,15 @@ impl World<'_> {
         }
         let differing = (0..all.len())
             .filter(|node| !is_calm(&all[*node]))
-            .max_by_key(|node| (all[*node].state.differs(), has_strayed(*node)));
+            .max_by_key(|node| (has_stopped(all[*node]), has_strayed(*node)));
         let Some(node) = differing else { return false };
         let sources = (0..all.len())
-            .filter(|source| *source != node && !all[*source].state.differs() && is_past(&all[*source]));
+            .filter(|source| *source != node && !has_stopped(all[*source]) && is_past(&all[*source]));
         if let Some(source) = sources.min_by_key(|source| has_strayed(*source)) {
             self.order(node, Order::TakeState(member(source)));
+        } else {
+            // All members contradict the log.
+            self.order(0, Order::ChooseState);
         }
         false
     }

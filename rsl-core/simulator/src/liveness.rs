@@ -131,6 +131,7 @@ impl World<'_> {
             self.restart_without_files();
             self.vouch_where_needed();
         }
+        self.upgrade_where_needed();
         match self.phase {
             Phase::Safety | Phase::Done => return Ok(()),
             Phase::Recovery(recovery) => self.watch_recovery(recovery)?,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::app::App;
 use super::plan::Plan;
-use super::service::{Build, Executed, Service, Store, digest_of_saved};
+use super::service::{Build, Executed, Flaw, Service, Store, digest_of_saved};
 use rsl_core_node::replicated::DueDigest;
 use rsl_core_node::{
     Admission, CallbackLock, Checks, Cookie, Executor, Host, NodeState, Notification, Proof, Refused,
@@ -50,6 +50,8 @@ pub(super) struct Machine {
     application: Application,
     has_snapshots: bool,
     saves_like_ported: bool,
+    /// A majority with this build can agree on a wrong state, which then gets into its checkpoints.
+    may_save_spoiled: bool,
     /// The clock of the process.
     pub(super) now: Cell<Instant>,
     pub(super) refuses_saves: Cell<bool>,
@@ -69,8 +71,7 @@ impl Machine {
         let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
         let state = Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default()));
         let (service, shared) = (plan.service, &state.service);
-        let digest_since_version = if build.changes_digest { build.version } else { 0 };
-        shared.configure(Checks { digest_since_version, ..Checks::default() });
+        shared.configure(Checks { digest_since_version: build.digest_since(), ..Checks::default() });
         let application = if service.stores_state {
             Application::Replicated(Box::new(Service::on_disk(store, build).within(shared)))
         } else if service.is_replicated {
@@ -85,6 +86,7 @@ impl Machine {
             application,
             has_snapshots: service.saves_aside,
             saves_like_ported: service.saves_like_ported,
+            may_save_spoiled: build.has(Flaw::AppliesAtSeveral),
             now: Cell::new(now),
             refuses_saves: Cell::default(),
             refused_loads: Cell::default(),
@@ -144,7 +146,7 @@ impl Machine {
     pub(super) fn digest_of(&self, saved: &mut dyn Read) -> Option<[u64; 4]> {
         match &self.application {
             Application::Ported(_) => App::load(saved).map(|app| app.digest()),
-            Application::Replicated(_) => digest_of_saved(saved),
+            Application::Replicated(_) => digest_of_saved(saved, self.may_save_spoiled),
         }
     }
 

@@ -62,6 +62,8 @@ pub enum Profile {
     /// Small sets with the shipped defaults, and an operator's mistakes: two processes with one id, differing lists of members, old and
     /// wiped directories, restored machines, and a second set.
     Belonging,
+    /// Like [`Swarm`](Self::Swarm), and an operator rolls right and wrong builds of a `Replicated` out and back.
+    Releases,
 }
 
 /// Delays and losses of messages.
@@ -170,12 +172,12 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
         let is_recommended = profile != Profile::Mixed && is_recommended(seed);
-        if profile == Profile::Swarm {
+        if matches!(profile, Profile::Swarm | Profile::Releases) {
             return Plan::swarm(seed, is_recommended)
                 .with_node()
                 .with_recommendation(is_recommended)
                 .with_defaults()
-                .with_mistakes()
+                .with_mistakes(profile)
                 .with_durations()
                 .with_slips();
         } else if profile == Profile::Belonging {

@@ -121,6 +121,14 @@ impl Start<'_> {
             Err(StartError::Application(why)) if self.build.may_end_with(&why) => {
                 return Err(NoStart::Service(why));
             }
+            // After the rise, a member deletes the last checkpoint that the earlier build could load.
+            Err(error)
+                if self.build.version < checker.population.set_version()
+                    && error.to_string().contains("a newer build, of version") =>
+            {
+                let version = checker.population.set_version();
+                return Err(NoStart::Service(format!("the set has version {version} by now: {error}")));
+            }
             Err(error) => return Err(failed(&error)),
         };
         let (is_model, now, mut actions) = (self.is_legacy, clock.shows(self.now), Vec::new());

@@ -173,7 +173,10 @@ impl World<'_> {
         }
         process.transfers.insert(fetch, transfer);
         let pause = self.rng.millis(0, 30);
-        self.after(pause, if found.is_some() { Event::Serve(end, fetch) } else { Event::TransferFails(end, fetch) });
+        self.after(
+            pause,
+            if found.is_some() { Event::Serve(end, fetch) } else { Event::TransferFails(end, fetch) },
+        );
         Ok(())
     }
 

@@ -20,6 +20,7 @@ use super::outage::Outage;
 use super::plan::{self, Plan};
 use super::process::{DIRECTORY, Process};
 use super::quiet::Quiet;
+use super::releases::Release;
 use super::rng::Rng;
 use super::service::{Build, Store};
 use super::slips::Slips;
@@ -169,6 +170,7 @@ pub(super) struct World<'a> {
     /// How often a member became primary before the healing. Later promotions do not count, because the examination asks for them.
     pub(super) elected: u64,
     pub(super) course: Course,
+    pub(super) release: Release,
     pub(super) account: Account,
     /// The clients write nothing before this time, unless the faults have ended.
     pub(super) quiet_until: Instant,
@@ -206,6 +208,7 @@ impl<'a> World<'a> {
             deposed: 0,
             elected: 0,
             course,
+            release: Release::default(),
             account: Account::new(plan),
             quiet_until: Instant(0),
         }

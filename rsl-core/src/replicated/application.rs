@@ -82,7 +82,7 @@ pub trait Timed {
     fn alarm(&self) -> Option<SystemTime>;
 }
 
-/// A state that can be compared with those of the other members. One that differs from a majority stops serving.
+/// A state that can be compared with those of the other members. One that contradicts a digest in the log stops serving.
 pub trait StateDigest {
     /// A hash of all that the commands have made of the state, and of nothing else: not of the order of a `HashMap`, of the layout of
     /// a file, or of the [`Notes`](super::Notes). The log keeps it, and later builds must compute the same one for the same
@@ -94,4 +94,10 @@ pub trait StateDigest {
     /// # Errors
     /// Then this digest is left out, and the member continues.
     fn digest(&self) -> StoreResult<u64>;
+
+    /// Which of the library's own ways to compute a digest this is. 0 for a digest of the service.
+    #[doc(hidden)]
+    fn scheme(&self) -> u32 {
+        0
+    }
 }

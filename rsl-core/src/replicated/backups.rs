@@ -28,11 +28,11 @@ const LOOK: Duration = Duration::from_millis(100);
 
 impl<A: Replicable> Replicated<A> {
     /// Takes a checkpoint of the present state and returns its file. The others save it and the leader copies it from them, so
-    /// that it can execute requests meanwhile. Only the leader can do this. While the disk or the application fails to save, the
-    /// replicas try again, and the call waits. The file of a state on disk only points to that state.
+    /// that it can execute requests meanwhile. Only the leader can do this. While the disks fail, the replicas try again, and the
+    /// call waits. The file of a state on disk only points to that state.
     ///
     /// # Errors
-    /// Like [`write`](Self::write), and [`WriteError::Unproven`].
+    /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state or to load it again.
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
         let Reply::Checkpoint(decree, term) = self.submit(Kind::Checkpoint.bare(None), cookie_of)?.await?
         else {
@@ -94,7 +94,7 @@ impl<A: Replicable> Replicated<A> {
 }
 
 /// Has the leader copy a checkpoint of `decree` for as long as the caller waits. The engine forgets the request when any copy ends,
-/// also one that has failed or has brought an older checkpoint. Returns the reason if no checkpoint passes its proof.
+/// also one that has failed or has brought an older checkpoint. Returns the reason if the application cannot save one.
 fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
     while waits.recv_timeout(LOOK) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;
@@ -102,7 +102,7 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()
             return None;
         }
         let is_alone = replica.configuration().1.nodes.iter().filter(|node| node.is_voting()).count() == 1;
-        if let Some(why) = replica.shared().service.failed_proof(is_alone) {
+        if let Some(why) = replica.shared().service.failed_save(is_alone) {
             return Some(why);
         } else if status.copy_at.is_none() {
             replica.want_checkpoint(decree);

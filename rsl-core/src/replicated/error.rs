@@ -74,9 +74,9 @@ pub enum WriteError {
     /// The checkpoint was taken, but not copied.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
-    /// The checkpoint was dropped, because [`load`](super::Application::load) does not bring back the state that
-    /// [`save`](super::Application::save) has written.
-    #[error("the checkpoint has failed its proof: {0} (see docs/RECOVERY.md#checkpoints-fail)")]
+    /// There is no new checkpoint, because [`save`](super::Application::save) fails, or [`load`](super::Application::load) does not
+    /// bring back the state that it has written.
+    #[error("the application cannot take a checkpoint: {0} (see docs/RECOVERY.md#checkpoints-fail)")]
     Unproven(String),
 }
 

@@ -115,6 +115,7 @@ impl<A: Replicable> untyped::Application for Typed<A> {
         Traits {
             keeps_time: self.0.keeps_time(),
             has_digest: self.0.as_digest().is_some(),
+            digest_scheme: self.0.as_digest().map_or(0, StateDigest::scheme),
             version: self.0.own_version(),
         }
     }

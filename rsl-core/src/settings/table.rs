@@ -194,8 +194,8 @@ settings! {
         read_lease: Option<Duration> = "", by Duration, under First;
         /// The members of a `Replicated` service compare the answers that their applications return. With this setting, a member stops
         /// serving and voting if its answers differ from those of the majority. With `off`, the member only reports the difference. A
-        /// difference is harmless if equal answers were merely encoded differently. If a member's state digest differs from that of the
-        /// majority, the member stops regardless of this setting.
+        /// difference is harmless if equal answers were merely encoded differently. A member whose state contradicts a digest in the log
+        /// stops serving regardless of this setting.
         stop_if_answers_differ: bool = "off", by bool;
         /// Before a checkpoint of a `Replicated` state in memory counts, the member loads it into a fresh object and compares the digests.
         /// Meanwhile the process holds the state twice. With `off`, a `save` or `load` that loses data can cost you the logs that still

@@ -81,6 +81,7 @@ fn administration_keeps_its_bytes() {
         ("check", Request::Check),
         ("take state", Request::TakeState(id)),
         ("reset time", Request::ResetTime),
+        ("choose state", Request::ChooseState),
     ] {
         dump.add(&format!("request: {name}"), request.encode().unwrap());
     }

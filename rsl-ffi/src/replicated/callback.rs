@@ -98,7 +98,7 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
     RSL_E_CALLBACK
 }
 
-/// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if this member has applied
+/// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if the set has applied
 /// it before, or if the service declares versions. Since ABI 1.15.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_is_trusted() -> i32 {

@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Seeds of the profile `belonging`.
     #[arg(long, default_value_t = 500, value_name = "COUNT")]
     belonging: u64,
-    /// Seeds of each of the profiles `pipelining`, `damage` and `minority`.
+    /// Seeds of each of the profiles `pipelining`, `damage`, `minority` and `releases`.
     #[arg(long, default_value_t = 50, value_name = "COUNT")]
     others: u64,
     /// Print every line that was not run.
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     let named =
         [("ci", args.ci), ("mixed", args.mixed), ("swarm", args.swarm), ("belonging", args.belonging)];
-    let others = ["pipelining", "damage", "minority"].map(|profile| (profile, args.others));
+    let others = ["pipelining", "damage", "minority", "releases"].map(|profile| (profile, args.others));
     for (profile, seeds) in named.into_iter().chain(others) {
         if seeds == 0 {
             continue;

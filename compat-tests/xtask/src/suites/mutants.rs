@@ -51,7 +51,10 @@ impl Outcome {
         match (&self.catcher, &self.error) {
             (_, Some(error)) => format!("ERROR: {error}"),
             (None, None) => "SURVIVED".to_owned(),
-            (Some((Catcher::Simulator | Catcher::Swarm | Catcher::Belonging, found)), None) => {
+            (
+                Some((Catcher::Simulator | Catcher::Swarm | Catcher::Belonging | Catcher::Releases, found)),
+                None,
+            ) => {
                 let after = found.seeds.map(|seeds| format!(" after {seeds} seeds")).unwrap_or_default();
                 format!("caught by the simulator{after}: [{}] {}", found.by, found.text)
             }
@@ -181,6 +184,7 @@ impl Catcher {
             Catcher::Simulator => "simulator",
             Catcher::Swarm => "swarm",
             Catcher::Belonging => "belonging",
+            Catcher::Releases => "releases",
             Catcher::Tests => "tests",
             Catcher::Model => "model",
         }

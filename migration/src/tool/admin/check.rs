@@ -88,7 +88,13 @@ impl Survey {
                 if samples_differ(&first.answers, &second.answers) {
                     note("have given different answers");
                 }
-                if let Some((decree, digests)) = &digests
+                let scheme =
+                    |report: &ServiceReport| report.state.as_ref().map_or(0, |state| state.digest_scheme);
+                if scheme(first) != scheme(second) {
+                    note(
+                        "run releases of the library that compute the digest differently, so their states are not compared",
+                    );
+                } else if let Some((decree, digests)) = &digests
                     && digests.get(one).zip(digests.get(other)).is_some_and(|(first, second)| first != second)
                 {
                     note(&format!("have different states after decree {decree}"));

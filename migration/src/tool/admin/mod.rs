@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 pub(crate) use backup::{BackupArgs, CheckpointArgs};
 pub(crate) use check::CheckArgs;
 pub(crate) use member::{MemberArgs, TransferArgs};
-pub(crate) use repair::{ResetTimeArgs, TakeStateArgs};
+pub(crate) use repair::{ChooseStateArgs, ResetTimeArgs, TakeStateArgs};
 pub(crate) use restore::RestoreArgs;
 use set::Set;
 

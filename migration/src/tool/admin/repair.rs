@@ -1,17 +1,102 @@
-//! `rsl take-state` and `rsl reset-time`: repairs of a running service on `Replicated`.
+//! `rsl choose-state`, `rsl take-state` and `rsl reset-time`: repairs of a running service on `Replicated`.
 
 use std::process::ExitCode;
 
-use rsl_core::types::MemberId;
-use rsl_core::wire::admin::Request;
+use rsl_core::types::{Decree, MemberId};
+use rsl_core::wire::admin::{Findings, Request};
 use serde_json::json;
 
 use super::set::{Set, Step};
 use super::{Common, Done, line, member_id};
 
+/// Name the member whose state is right, and give that state to all members that have another.
+///
+/// It ends a dispute between an older and a newer build, and helps when all members contradict the log. The choice becomes a log entry.
+/// What only the other states had is lost, so copy their directories and stores before. With the setting `admin` at `socket`, run it
+/// on the machine of the chosen member. Exit code 0: done; 1: not done, or not known.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ChooseStateArgs {
+    #[command(flatten)]
+    common: Common,
+    /// The member whose state is right.
+    #[arg(value_parser = member_id)]
+    id: MemberId,
+}
+
+/// The newest decree at which a member has matched a digest in the log, unless its state is wrong or still under repair.
+fn matched(findings: &Findings) -> Option<Decree> {
+    findings.service.as_ref()?.reproduced.filter(|_| !findings.is_under_repair && !findings.has_stopped)
+}
+
+fn version(findings: &Findings) -> u32 {
+    findings.service.as_ref().map_or(0, |report| report.version)
+}
+
+impl ChooseStateArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        self.common.run("choose-state", |set| self.choose(set))
+    }
+
+    fn choose(&self, set: &mut Set) -> Result<Done, String> {
+        let id = set.meant(self.id);
+        let chosen = set.contact(id).map_err(|why| line(format_args!("member {id}: {why}")))?;
+        if chosen.is_before_1_2() {
+            return Err(line(format_args!(
+                "member {id} runs release 1.1.0 or an earlier one: use `rsl take-state` with `--from {id}` for each member that differs"
+            )));
+        }
+        // The member has the order before it takes any digest after this decree.
+        chosen.command(&Request::ChooseState)?;
+        let after = chosen.again()?.said.accepted;
+        let left = set.wait(set.timeout, |set| {
+            // The order lasts only a few seconds, so that it ends with this command.
+            set.contact(id)
+                .and_then(|chosen| chosen.command(&Request::ChooseState))
+                .map_err(|why| line(format_args!("member {id}: {why}")))?;
+            Ok(remaining(set, id, after))
+        })?;
+        left.iter().for_each(|note| set.progress(note));
+        let which = if left.is_empty() { "all members have" } else { "the set has" };
+        Ok(Done(
+            line(format_args!("{which} the state of member {id}")),
+            json!({ "member": id.to_string(), "left": left }),
+        ))
+    }
+}
+
+/// Done when every member that can has matched a digest after the decree `after`. Returns a line for each of the others.
+fn remaining(set: &mut Set, chosen: MemberId, after: Decree) -> Step<Vec<String>> {
+    let all = set
+        .survey()
+        .into_iter()
+        .map(|(id, contact)| (id, contact.and_then(|contact| Ok((contact.findings()?, contact)))));
+    let (all, mut left) = (Vec::from_iter(all), Vec::new());
+    let newest = all.iter().find_map(|(id, found)| found.as_ref().ok().filter(|_| *id == chosen));
+    let Some(newest) = newest.map(|(findings, _)| version(findings)) else {
+        return Step::Waits(line(format_args!("member {chosen} does not answer")));
+    };
+    for (id, found) in &all {
+        match found {
+            Ok((findings, _)) if matched(findings) > Some(after) => {}
+            Ok((findings, _)) if findings.has_stopped && version(findings) < newest => left.push(line(format_args!(
+                "member {id} runs an older build, which cannot load that state: upgrade it, and repeat the command if it still differs"
+            ))),
+            Ok((findings, contact)) if findings.has_stopped && contact.is_before_1_2() => {
+                left.push(line(format_args!("member {id} runs an earlier release, and needs `rsl take-state`")));
+            }
+            Ok((_, contact)) if contact.said.unready.is_empty() => {
+                return Step::Waits(line(format_args!("member {id} has yet to confirm and save the state")));
+            }
+            Ok((_, contact)) => return Step::Waits(line(format_args!("member {id}: {}", contact.said.unready))),
+            Err(why) => left.push(line(format_args!("member {id} is not compared, and stops serving if it differs: {why}"))),
+        }
+    }
+    Step::Done(left)
+}
+
 /// Make a member give up its state and take that of another member.
 ///
-/// The member restarts in place, copies the state, and keeps its log. It counts for no majority meanwhile. What
+/// The member restarts in place, copies the state, and keeps its log. It neither serves nor leads meanwhile. What
 /// only its own state had is lost, so copy its directory and its store before. Exit code 0: done; 1: not done, or not known.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TakeStateArgs {

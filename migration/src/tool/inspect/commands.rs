@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::node::replicated::{Kind, Request, RequestId, Time, load_head};
+use rsl_core::node::replicated::{Basis, Kind, Request, RequestId, Time, load_head};
 use rsl_core::storage::tools::{journal_problem, read_chosen, without_history};
 use rsl_core::storage::{CheckpointReader, Disk, Listing, OsDisk};
 use rsl_core::types::{CommandPosition, Decree, Escaped};
@@ -164,9 +164,15 @@ impl Entry<'_> {
             Kind::Keyed(key) => (format!("key={:016x}", key.hash[0].swap_bytes()), None, command),
             Kind::Check { .. } => ("check".to_owned(), None, command),
             Kind::Version(version) => (format!("version={version}"), None, command),
-            Kind::Agreed(agreed) => {
-                (format!("digest={}:{:016x}", agreed.decree, agreed.digest), None, command)
+            Kind::Digest(record) => {
+                let name = match record.basis {
+                    Basis::Majority => "digest",
+                    Basis::OlderBuild(_) => "older-digest",
+                    Basis::Operator => "chosen-digest",
+                };
+                (format!("{name}={}:{:016x}", record.decree, record.digest), None, command)
             }
+            Kind::Readable(through) => (format!("readable={through}"), None, command),
             Kind::ResetTime => ("reset-time".to_owned(), None, command),
             Kind::Skip(position) => (format!("skip={position}"), None, command),
             other => (format!("{other:?}").to_lowercase(), None, command),

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use super::{Executor, Notification};
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
-use crate::shared::History;
+use crate::replicated::Kind;
+use crate::shared::{History, Traits};
 use crate::start::StartTarget;
 use crate::storage::tools::read_chosen;
 use crate::storage::{
@@ -70,19 +71,21 @@ impl<'a> Restoring<'a> {
         Ok(!self.is_under_repair(reached) && needs)
     }
 
-    /// Scans the log for agreed digests and skips before the replay, because both follow the decree that they concern. The skips matter if
-    /// the logs were copied here without the repairs file [V7-58] [V7-52].
+    /// Scans the log for records and skips before the replay, because both follow the decree that they concern. The skips matter if the
+    /// logs were copied here without the repairs file [V7-58] [V7-53] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
+        let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
         let is_needed =
-            service.traits.get().is_some_and(|traits| traits.has_digest || self.provenance.is_unused);
+            service.traits.get().is_some_and(|traits| reads_records(traits) || self.provenance.is_unused);
         if let Some(disk) = self.disk.as_ref().filter(|_| is_needed) {
             let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
-                service.note_skips(vote);
-                service.note_agreed(vote);
+                service.read_ahead(vote);
             });
-            // A primary proposes only the digest of a committed decree, so the digest is valid even if its own entry is uncommitted.
-            end.unproved.iter().for_each(|vote| service.note_agreed(vote));
+            // A primary proposes records only for committed decrees, so a record is valid even if its own entry is uncommitted.
+            let unproved = end.unproved.iter().flat_map(Vote::request_slices);
+            unproved.filter_map(Kind::about_the_past).for_each(|kind| service.note_record(kind));
+            service.applied.lock().agreement.begin_replay();
         }
     }
 
@@ -150,7 +153,7 @@ impl RestoreTarget for Restoring<'_> {
         if state.failure().is_some() {
             return false;
         }
-        state.service.note_skips(vote);
+        state.service.read_ahead(vote);
         let _lock = state.callbacks.exclusive();
         let save_state = self.executor.execute_requests(vote, Vec::new());
         if state.failure().is_none() {
@@ -184,6 +187,10 @@ impl RestoreTarget for Restoring<'_> {
 impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
+        // The operator has restored or recovered the commands before a fork for the present build [V7-53].
+        if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
+            self.executor.state.service.note_readable(fork.decree.next());
+        }
         self.provenance = directory;
     }
 
@@ -198,6 +205,10 @@ impl StartTarget for Restoring<'_> {
 
     fn resume(&self) -> Option<Resume> {
         self.resume
+    }
+
+    fn way_back(&self) -> Option<u32> {
+        self.executor.state.service.way_back()
     }
 
     fn does_without_state(&mut self, why: String) -> bool {

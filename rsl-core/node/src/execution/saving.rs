@@ -106,7 +106,8 @@ impl Executor<'_> {
             return Err(files.publish(draft));
         }
         // Waiting is useless if execution is blocked by the next save, because it would never reach the digest.
-        if !self.state.order.lock().stands_at_save() && !self.state.differs() {
+        let is_wrong = self.state.differs() || self.state.service.verdict().is_some();
+        if !self.state.order.lock().stands_at_save() && !is_wrong {
             return Ok(draft);
         }
         tracing::info!(decree = request.at.0, "a checkpoint is dropped, because no agreed digest covers it");
@@ -128,7 +129,7 @@ impl Executor<'_> {
                     .err();
             // A read error or a shutdown does not count as a failed proof.
             if failure.is_none() || (!reader.has_failed() && self.state.order.lock().has_loop()) {
-                self.state.service.failed_proof.lock().clone_from(&failure);
+                self.state.service.failed_save.lock().clone_from(&failure);
             }
             failure.map_or(Ok(()), |why| {
                 Err(io::Error::other(format!("{why}. The older checkpoint and the logs are kept")))

@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use super::Executor;
 use crate::engine::Event;
 use crate::files::{Files, Watch, send_state};
+use crate::replicated::saved_by;
 use crate::shared::NodeState;
 use crate::storage::{SaveAnswer, TemporaryCheckpoint};
 use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
@@ -126,6 +127,10 @@ impl<'a> Executor<'a> {
             return Err(refused("it does not run"));
         } else if state.progress.lacks_state() {
             return Err(refused("it has to copy a state itself"));
+        } else if recipient != Recipient::Backup
+            && state.service.verdict().is_some_and(|verdict| verdict.stops)
+        {
+            return Err(refused("its state contradicts the log"));
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
@@ -232,7 +237,13 @@ impl<'a> Executor<'a> {
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
                     .map_err(io::Error::other)?;
                 // Only a `Replicated` is sure to read the file once and in order: it can neither seek nor open the path.
-                if self.state.service.is_on() {
+                if let Some(traits) = self.state.service.traits.get() {
+                    // The source may not have reported its version yet [V7-63].
+                    if saved_by(&mut file.reader)? > traits.version {
+                        return Err(io::Error::other(
+                            "it runs a newer build, whose state this member cannot load",
+                        ));
+                    }
                     files.read_once(&mut file)?;
                 }
                 Ok((file, CopyPosition { decree, promised: receive_ballot(stream, watch) }))

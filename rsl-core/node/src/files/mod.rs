@@ -9,6 +9,7 @@ mod room;
 mod scrub;
 mod state_stream;
 mod watch;
+mod way_back;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -63,6 +64,7 @@ pub struct Files {
     pub(crate) history_beside: Option<PathBuf>,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
+    way_back: Mutex<Option<way_back::WayBack>>,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     /// The newest contents for the identity file, and a lock for writing it, so that older contents never overwrite newer ones.
@@ -173,6 +175,7 @@ impl Files {
             has_other_list: false,
             history_beside: None,
             chain: Mutex::default(),
+            way_back: Mutex::default(),
             scrubbing: Mutex::default(),
             identity: Default::default(),
         }
@@ -206,14 +209,14 @@ impl Files {
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
     }
 
-    /// The checkpoint that other replicas may copy.
+    /// The newest checkpoint that this run has loaded, saved or copied.
     pub fn current_checkpoint(&self) -> Option<Decree> {
         Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NO_CHECKPOINT).map(Decree)
     }
 
     /// Whether other replicas may copy the checkpoint of this decree.
     pub fn is_current(&self, decree: Decree) -> bool {
-        self.checkpoint.load(Ordering::SeqCst) == decree.0
+        self.checkpoint.load(Ordering::SeqCst) == decree.0 || self.way_back_checkpoint() == Some(decree)
     }
 
     /// The newest checkpoint, and what was done with checkpoints since the start.
@@ -266,9 +269,14 @@ impl Files {
     /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
     /// logs in it are still needed.
     pub fn clean_up(&self) {
-        let (needed, mut pacer) = (self.index.oldest(), self.pacer());
+        self.find_way_back();
+        let needed = if self.way_back.lock().is_some() { Decree::ZERO } else { self.index.oldest() };
+        // After a rollback, the checkpoints of the newer build may follow the current one.
+        let mut kept = self.lent();
+        kept.extend(self.current_checkpoint().into_iter().chain(self.way_back_checkpoint()));
+        let mut pacer = self.pacer();
         for failure in
-            self.directory.retain_beside(self.settings.retention, needed, &self.lent(), &mut || pacer.pause())
+            self.directory.retain_beside(self.settings.retention, needed, &kept, &mut || pacer.pause())
         {
             // Two clean-ups may run at once.
             if failure.error.kind() != io::ErrorKind::NotFound {

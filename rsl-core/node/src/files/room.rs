@@ -21,6 +21,7 @@ impl Files {
             let has_room =
                 self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest());
             self.forget_deleted_logs();
+            self.find_way_back();
             has_room
         }
     }

@@ -77,7 +77,7 @@ impl Member {
         if identity.is_adrift(&cx.core) && !cx.core.must_relearn() && cx.abstains_until == now {
             cx.abstains_until = now + LISTENING_TIME;
         }
-        let differs = identity.differs().is_some() || cx.state.service.is_refuted();
+        let differs = identity.differs().is_some();
         cx.state.differs.store(differs, Ordering::Relaxed);
         cx.events.extend(differs.then_some(Event::Differs));
         actions.push(identity.announce(&cx.core));
@@ -368,7 +368,8 @@ impl<C: Consensus> Duties<C> for Member {
     }
 
     fn trouble(&self, cx: &Context<C>) -> Trouble {
-        let difference = self.summaries.difference();
+        let verdict = || Some(self.service.verdict_finding(cx)?.to_string());
+        let difference = self.summaries.difference().or_else(verdict);
         Trouble {
             reported: difference
                 .clone()
@@ -401,6 +402,7 @@ impl<C: Consensus> Duties<C> for Member {
     fn state_sources(&mut self, cx: &Context<C>, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
         // An earlier release gives its state to anybody, and another set may have taken over the address of a silent member.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
+        links.retain(|link| self.service.can_load_state_of(cx, link.member));
         if let Some(Repair::TakeState(source)) = cx.state.service.repairs.lock().pending
             && cx.members.contains(source)
         {

@@ -127,7 +127,8 @@ impl Reports {
         let (kind, member) = match finding.difference {
             Difference::Theirs(member, _) => ("it differs", member),
             Difference::Undecided(member, _) => ("both differ", member),
-            Difference::Own(_) | Difference::Refuted(_) => ("differs", MemberId::EMPTY),
+            Difference::Verdict { verdict, .. } if !verdict.stops => ("waits", MemberId::EMPTY),
+            Difference::Own(_) | Difference::Verdict { .. } => ("differs", MemberId::EMPTY),
         };
         if self.differences.allows(now, ((finding.subject, kind, finding.first.is_some()), member)).is_some()
         {

@@ -75,8 +75,7 @@ impl<T> Batch<'_, T> {
         self.rules.version
     }
 
-    /// Whether its commands need no check for unknown fields: this member has applied them before, or the version of the set has
-    /// admitted them [V7-53].
+    /// Whether its commands need no check for unknown fields: the set has applied them before, or its version has admitted them [V7-53].
     pub const fn is_trusted(&self) -> bool {
         self.is_trusted
     }

@@ -13,8 +13,8 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::proof::{Print, Witness, caught, proof};
-use super::request::Head;
+use super::proof::{Print, Witness, caught, note_failure, noting_failure, proof};
+use super::request::{Head, Kind};
 use super::rules::TooOld;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
@@ -76,6 +76,8 @@ pub struct Core<A> {
     /// The clients have their own lock, so that submitting a write does not wait for the application.
     clients: RwLock<Clients>,
     recent: Recent,
+    /// The node of the run that has loaded the state, for the failures of `save`.
+    service: Mutex<Arc<ServiceState>>,
     pub(super) leadership: Leadership,
 }
 
@@ -92,6 +94,7 @@ impl<A: Application> Core<A> {
             state: RwLock::new(State::new(application)),
             clients: RwLock::default(),
             recent: Recent::new(stream_memory),
+            service: Mutex::default(),
             leadership: Leadership::default(),
         }
     }
@@ -189,6 +192,9 @@ impl<A: Application> Core<A> {
                 self.clients.write().keys.turn_back(state.time.0 - head.time.0);
             }
             state.enter(decree, head, service.skips_in(decree));
+            if head.has_records || self.is_on_disk() {
+                judge(&mut state, vote, head, &service);
+            }
             self.apply(&mut state, vote, (host, &service), &mut done)
         });
         applied.inspect_err(|_| self.end_term())?;
@@ -224,7 +230,7 @@ impl<A: Application> Core<A> {
             unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.breadcrumb.note(at));
         };
         let apply = || {
-            let is_trusted = self.has_versions() || service.breadcrumb.has_applied(decree);
+            let is_trusted = self.has_versions() || service.is_readable(decree);
             state.apply((vote, is_trusted), host, &self.clients, &mut applying, done)?;
             self.set_alarm(state, host)
         };
@@ -262,19 +268,11 @@ impl<A: Application> Core<A> {
         if !applied.is_unchecked {
             applied.checked_at = applied.changed_at;
         }
-        if let Some(agreed) = head.and_then(|head| head.agreed) {
-            let agreement = &mut applied.agreement;
-            agreement.newest = if agreed.replaces(agreement.newest) { agreed } else { agreement.newest };
-            if service.is_bound_by(agreed) {
-                agreement.expect(agreed);
-                applied.digests.iter().for_each(|(decree, digest)| agreement.compare(*decree, *digest));
-            } else {
-                agreement.reproduced = agreement.reproduced.max(agreed.decree);
-            }
-        }
+        applied.has_sealed_command |= head.is_some_and(|head| head.is_sealed);
         if applied.rules != state.rules {
             applied.rules = state.rules.clone();
             self.version.fetch_max(state.rules.version, Ordering::Release);
+            service.has_news.store(true, Ordering::Relaxed);
         }
         state.answers.publish(applied);
     }
@@ -289,9 +287,7 @@ impl<A: Application> Core<A> {
     ) -> Option<DueDigest> {
         let has_time = now >= *self.digest_at.lock();
         let applied = &mut *service.applied.lock();
-        // A replay takes only the newest digest that its log records, regardless of the cost.
-        let expected = applied.agreement.expected.decree;
-        let is_due = decree == expected || (decree > expected && (has_time || is_demanded));
+        let is_due = applied.agreement.needs_digest(decree).unwrap_or(has_time || is_demanded);
         if self.traits.has_digest && is_due {
             applied.left_out = None;
             return Some(DueDigest { decree, since: now });
@@ -302,9 +298,9 @@ impl<A: Application> Core<A> {
 
     /// Takes a digest of the state. Execution waits meanwhile, but reads do not [V7-49].
     pub fn take_digest(&self, due: DueDigest, host: &impl Host) {
-        let (service, state) = (host.service(), self.state.read());
+        let service = host.service();
         // A panic is caught, because otherwise the library's own request would crash every member.
-        let digest = caught(|| state.application.digest());
+        let digest = caught(|| self.state.read().application.digest());
         let ended = host.now();
         let took = ended.since(due.since);
         *self.digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
@@ -314,8 +310,8 @@ impl<A: Application> Core<A> {
         (applied.digest_took, applied.lacks_digest) = (took, digest.is_err());
         match digest {
             Ok(digest) => {
-                applied.digests.push_back((state.decree, digest));
-                applied.agreement.compare(state.decree, digest);
+                applied.digests.push_back((due.decree, digest));
+                applied.agreement.take_digest(due.decree, digest);
                 service.has_news.store(true, Ordering::Relaxed);
             }
             Err(error) => tracing::warn!(%error, "the application cannot give a digest of its state"),
@@ -347,6 +343,10 @@ impl<A: Application> Core<A> {
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
         let (service, version) = (host.service(), self.traits.version);
         service.attach(self.traits);
+        // The checkpoints of a state on disk do not depend on its `save`.
+        if !self.is_on_disk() {
+            self.service.lock().clone_from(&service);
+        }
         // A state in memory is loaded into a new object, so the old state stays readable meanwhile.
         let (clients, mut state) = match &self.create {
             Some(create) => {
@@ -372,9 +372,16 @@ impl<A: Application> Core<A> {
         // The digests of the replaced state say nothing about this one.
         applied.digests.clear();
         applied.left_out = Some(applied.checked_at);
-        applied.agreement = Agreement::default();
+        applied.agreement = Agreement::new(service.digest_kind());
+        let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
         drop(applied);
-        self.set_alarm(&mut state, host)
+        self.set_alarm(&mut state, host)?;
+        drop(state);
+        // A store replays nothing, so this is its only check before it serves [V7-58].
+        if let Some(decree) = covered {
+            self.take_digest(DueDigest { decree, since: host.now() }, host);
+        }
+        Ok(())
     }
 
     /// Records what the first object saves, before any other object is made. See `Witness`.
@@ -424,7 +431,7 @@ impl<A: Application> Core<A> {
     /// Everything of a checkpoint that precedes the application's state.
     fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
         let mut head = Vec::new();
-        state.rules.save(&mut head)?;
+        state.rules.save_as(self.traits.version, &mut head)?;
         self.clients.read().save(state.time, &mut head).map(|()| head)
     }
 
@@ -432,14 +439,36 @@ impl<A: Application> Core<A> {
     pub fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         let state = self.state.read();
         into.write_all(&self.head(&state)?)?;
-        state.application.save(into)
+        let service = Arc::clone(&self.service.lock());
+        noting_failure(&service, into, |into| state.application.save(into))
     }
 
     /// The whole state, to be written while execution continues. `None` if the application cannot do that.
     pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
-        let Some(snapshot) = state.application.snapshot()? else { return Ok(None) };
+        let service = Arc::clone(&self.service.lock());
+        let snapshot = state.application.snapshot().inspect_err(|error| note_failure(&service, error))?;
+        let Some(snapshot) = snapshot else { return Ok(None) };
         let head = self.head(&state)?;
-        Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| snapshot(into)))))
+        Ok(Some(Box::new(move |into| {
+            into.write_all(&head).and_then(|()| noting_failure(&service, into, snapshot))
+        })))
+    }
+}
+
+/// Compares the state with the digests that a decree records. That precedes the batch, so that a store gets the verdict in the same
+/// transaction as the record's position [V7-58].
+fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
+    let applied = &mut *service.applied.lock();
+    for kind in vote.request_slices().take_while(|_| head.has_records).filter_map(Kind::about_the_past) {
+        if let Kind::Digest(record) = kind {
+            applied.agreement.execute(record, applied.digest_at(record.decree));
+            service.has_news.store(true, Ordering::Relaxed);
+        }
+    }
+    let changed_at = if head.only_records { applied.changed_at } else { state.decree.next() };
+    let verdict = applied.agreement.to_store(state.rules.version, changed_at, state.decree);
+    if let Some(stored) = state.stored_verdict() {
+        *stored = verdict;
     }
 }

@@ -7,7 +7,7 @@
 //! | `state` | the application with its time and position; when a store is synced |
 //! | `batch` | which requests of a decree reach the application |
 //! | `request` | the envelope of a command in the log |
-//! | `rules` | the version of the set, and the commands that it has skipped |
+//! | `rules` | the version of the set, the commands that it has skipped, and which builds may load a saved state |
 //! | `proof` | whether loading a checkpoint restores the state |
 //! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
@@ -34,7 +34,7 @@ mod rules;
 mod state;
 mod submit;
 
-pub use crate::shared::{AgreedDigest, Traits};
+pub use crate::shared::{Basis, DigestRecord, Traits};
 pub use alarm::Alarm;
 pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
@@ -46,6 +46,7 @@ pub use proof::Objects;
 pub use recent::{AppliedDecree, Recent};
 pub use request::{BadRequest, Key, Kind, Request, RequestId, TIMEKEEPING, Time};
 pub use rsl_core_protocol::types::CommandPosition as Position;
+pub(crate) use rules::saved_by;
 pub use rules::{Rules, load_head};
 pub use state::State;
 pub use submit::{Admission, Failure, NUMBERED_SLOTS, Next, Retries, Term, TooEarly};

@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | 0 | `RSLNOTE1`, the position, the time, and the highest key that counts |
+//! | 0 | `RSLNOTE1`, the position, the time, the highest key that counts, and what the digests in the log say about the state |
 //! | 1 | the rules, the clients of `write_once` and the idempotency keys, as a checkpoint has them |
 //! | from 2 | the answers since note 1 was written, one batch per note |
 
@@ -13,9 +13,14 @@ use rsl_core_storage::StoredPosition;
 
 use super::clients::{Clients, write_key, write_records};
 use super::request::{Key, Time};
-use super::{RequestId, Rules, load_head};
+use super::{DigestRecord, RequestId, Rules, load_head};
+use crate::shared::StoredVerdict;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
+/// Replaces that while the state contradicts a digest, so that an earlier release refuses the store instead of serving it [V7-58].
+const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
+/// The length of note 0 without its verdict.
+const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
 /// Note 1 is rewritten when there are this many notes, or when the later notes exceed it by `MAX_EXCESS_BYTES`.
 const MAX_NOTES: u32 = 4096;
 const MAX_EXCESS_BYTES: usize = 64 << 10;
@@ -48,15 +53,30 @@ pub struct Notebook {
     /// The answers of the present batch.
     answers: Vec<u8>,
     is_outdated: bool,
+    pub(super) verdict: StoredVerdict,
 }
 
 /// The fields of note 0.
 pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
     let Some(head) = note(0)? else { return Ok(Default::default()) };
-    let mut head = head
-        .strip_prefix(MAGIC)
-        .ok_or_else(|| io::Error::other("note 0 is damaged, or of a later release"))?;
+    let mut head =
+        head.strip_prefix(MAGIC).or_else(|| head.strip_prefix(CONTRADICTED)).ok_or_else(unreadable_head)?;
     Ok((StoredPosition::read(&mut head)?, Time(head.read_u64::<LE>()?), head.read_u32::<LE>()?))
+}
+
+fn unreadable_head() -> io::Error {
+    io::Error::other("note 0 is damaged, or of a later release")
+}
+
+/// The end of note 0. Earlier releases do not write it.
+fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
+    let (applied_by, record) =
+        head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
+    let (record, is_contradicted) = (DigestRecord::decode(record), head.starts_with(CONTRADICTED));
+    if is_contradicted && record.is_none() {
+        return Err(unreadable_head());
+    }
+    Ok(StoredVerdict { applied_by: u32::from_le_bytes(*applied_by), record, is_contradicted })
 }
 
 /// The position of a store. An empty store has no notes, whereas a note 0 of zeroes marks an unfinished load.
@@ -69,7 +89,9 @@ impl Notebook {
     /// Reads all notes of a store.
     pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
         let (_, time, last) = read_head(note)?;
-        let (mut notebook, mut clients) = (Notebook { last, ..Notebook::default() }, Clients::default());
+        let verdict = read_verdict(&note(0)?.unwrap_or_default())?;
+        let (mut notebook, mut clients) =
+            (Notebook { last, verdict, ..Notebook::default() }, Clients::default());
         let mut rules = Rules::default();
         for key in 1..=last {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
@@ -117,16 +139,20 @@ impl Notebook {
                 .save(&mut base)
                 .and_then(|()| clients.save(Time::default(), &mut base))
                 .expect("memory takes it");
-            *self = Notebook { last: 1, base: base.len(), ..Notebook::default() };
+            *self = Notebook { last: 1, base: base.len(), verdict: self.verdict, ..Notebook::default() };
             notes.push((1, base));
         } else if !answers.is_empty() {
             (self.last, self.later) = (self.last + 1, self.later + answers.len());
             notes.push((self.last, answers));
         }
-        notes.push((
-            0,
-            [&MAGIC[..], &position.encode(), &time.0.to_le_bytes(), &self.last.to_le_bytes()].concat(),
-        ));
+        let magic = if self.verdict.is_contradicted { CONTRADICTED } else { MAGIC };
+        let mut head =
+            [&magic[..], &position.encode(), &time.0.to_le_bytes(), &self.last.to_le_bytes()].concat();
+        if self.verdict != StoredVerdict::default() {
+            head.extend(self.verdict.applied_by.to_le_bytes());
+            head.extend(self.verdict.record.map(DigestRecord::encode).unwrap_or_default());
+        }
+        notes.push((0, head));
         Notes(notes)
     }
 }
@@ -152,6 +178,30 @@ mod tests {
             let head = [&b"RSLNOTE1"[..], &[9; 16], &numbers(&[5, 6]), &key.to_le_bytes()].concat();
             let notes = notebook.notes(position, Time(6), &Rules::default(), &clients);
             assert_eq!(notes.0, [(key, answers), (0, head)]);
+        }
+    }
+
+    /// [V7-58]
+    #[test]
+    fn a_verdict_is_stored_with_the_position() {
+        let record = Some(DigestRecord { decree: Decree(4), digest: 5, ..DigestRecord::default() });
+        for (verdict, magic) in [
+            (StoredVerdict { applied_by: 2, record: None, is_contradicted: false }, MAGIC),
+            (StoredVerdict { applied_by: 0, record, is_contradicted: false }, MAGIC),
+            (StoredVerdict { applied_by: 2, record, is_contradicted: true }, CONTRADICTED),
+        ] {
+            let (mut notebook, position) =
+                (Notebook { verdict, ..Notebook::default() }, StoredPosition::default());
+            notebook.rewrite();
+            let store = BTreeMap::from_iter(notebook.notes(
+                position,
+                Time(6),
+                &Rules::default(),
+                &Clients::default(),
+            ));
+            assert!(store[&0].starts_with(magic));
+            assert_eq!(Notebook::read(&|key| Ok(store.get(&key).cloned())).unwrap().0.verdict, verdict);
+            assert_eq!(read_verdict(&store[&0][..HEAD_LEN]).is_err(), verdict.is_contradicted);
         }
     }
 

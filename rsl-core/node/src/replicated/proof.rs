@@ -9,6 +9,7 @@ use rsl_core_protocol::wire::Checksum;
 use super::machine::Ended;
 use super::{Application, load_head};
 use crate::execution::Proof;
+use crate::shared::ServiceState;
 
 /// What is known about the objects that a program makes for its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +27,42 @@ pub enum Objects {
 pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     catch_unwind(AssertUnwindSafe(call))
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
+}
+
+/// Lets a caller that waits for a checkpoint fail with the application's error.
+pub(super) fn note_failure(service: &ServiceState, error: &io::Error) {
+    *service.failed_save.lock() = Some(format!("`save` fails: {error}"));
+}
+
+/// Calls the application's `save`, and [notes](note_failure) its failure unless the stream has caused that.
+pub(super) fn noting_failure(
+    service: &ServiceState,
+    into: &mut dyn Write,
+    save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut into = Watched { into, has_failed: false };
+    let saved = save(&mut into);
+    match &saved {
+        Ok(()) => *service.failed_save.lock() = None,
+        Err(error) if !into.has_failed => note_failure(service, error),
+        Err(_) => {}
+    }
+    saved
+}
+
+struct Watched<'a> {
+    into: &'a mut dyn Write,
+    has_failed: bool,
+}
+
+impl Write for Watched<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.into.write(bytes).inspect_err(|_| self.has_failed = true)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.into.flush().inspect_err(|_| self.has_failed = true)
+    }
 }
 
 /// The length and the checksum of what an object saves.

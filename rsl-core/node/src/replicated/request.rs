@@ -8,7 +8,7 @@ use rsl_core_protocol::types::{CommandPosition as Position, Decree};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::tools::Timekeeping;
 
-use super::AgreedDigest;
+use super::DigestRecord;
 
 const COMMAND: u8 = 0;
 const NUMBERED: u8 = 1;
@@ -23,8 +23,12 @@ const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
 /// An alarm with this prefix and a position orders a skip.
 const SKIP: &[u8] = b"RSLSKIP!";
-/// An alarm with this prefix, a decree, a digest and a version records an agreed digest.
-const AGREED: &[u8] = b"RSLAGREE";
+/// An alarm with this prefix records a digest. Release 1.1.0 treats the long form of a record as a plain alarm.
+const DIGEST: &[u8] = b"RSLAGREE";
+/// An alarm with this prefix and a decree says that the commands up to that decree are readable.
+const READABLE: &[u8] = b"RSLKNOWN";
+/// Ends a command that has to be checked for unknown fields [V7-53].
+const SEAL: u8 = b' ';
 /// Added to the kind of a request with a time.
 const TIMED: u8 = 0x80;
 
@@ -113,8 +117,10 @@ pub enum Kind {
     ResetTime,
     /// The command at this earlier position is not applied. Members read ahead in the log to find such a request in time.
     Skip(Position),
-    /// The members have had this digest after an earlier decree.
-    Agreed(AgreedDigest),
+    /// Members have had this digest after an earlier decree.
+    Digest(DigestRecord),
+    /// The commands up to this decree need no check for unknown fields. A service with a digest says that by its digests.
+    Readable(Decree),
 }
 
 /// What the requests of a decree mean for the whole batch.
@@ -125,21 +131,31 @@ pub(super) struct Head {
     pub(super) version: u32,
     /// `Some` if a request asks for a digest, with whether that digest is demanded.
     pub(super) check: Option<bool>,
-    /// The last digest that the requests record, and whether they do nothing else.
-    pub(super) agreed: Option<AgreedDigest>,
+    /// Whether any request is a record about earlier decrees, and whether all are.
+    pub(super) has_records: bool,
     pub(super) only_records: bool,
+    /// A command asks to be checked for unknown fields.
+    pub(super) is_sealed: bool,
 }
 
 impl Head {
     /// `before` is the time of the previous batch.
     pub(super) fn of(vote: &Vote, before: Time) -> Head {
-        let mut head = Head { time: before, version: 0, check: None, agreed: None, only_records: true };
+        let mut head = Head {
+            time: before,
+            version: 0,
+            check: None,
+            has_records: false,
+            only_records: true,
+            is_sealed: false,
+        };
         let mut reset = None;
         for request in vote.request_slices().filter_map(|request| Request::parse(request).ok()) {
             head.time = head.time.max(request.time.unwrap_or_default());
-            head.only_records &= matches!(request.kind, Kind::Agreed(_));
+            head.only_records &= matches!(request.kind, Kind::Digest(_) | Kind::Readable(_));
+            head.is_sealed |= request.command.last() == Some(&SEAL);
             match request.kind {
-                Kind::Agreed(agreed) => head.agreed = Some(agreed),
+                Kind::Digest(_) | Kind::Readable(_) => head.has_records = true,
                 Kind::Check { is_demanded } => head.check = head.check.max(Some(is_demanded)),
                 Kind::Version(version) => head.version = head.version.max(version),
                 Kind::ResetTime => reset = request.time,
@@ -160,7 +176,9 @@ impl Kind {
             Kind::Checked(id) => (CHECKED, Some(id)),
             Kind::Keyed(_) => (KEYED, None),
             Kind::Checkpoint => (CHECKPOINT, None),
-            Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) | Kind::Agreed(_) => (ALARM, None),
+            Kind::Alarm | Kind::Check { .. } | Kind::Skip(_) | Kind::Digest(_) | Kind::Readable(_) => {
+                (ALARM, None)
+            }
             Kind::Version(_) => (VERSION, None),
             Kind::ResetTime => (RESET_TIME, None),
         };
@@ -178,25 +196,23 @@ impl Kind {
             Kind::Skip(at) => {
                 into.put_slice(&[SKIP, &at.decree.0.to_le_bytes(), &at.index.to_le_bytes()].concat())
             }
-            Kind::Agreed(agreed) => {
-                into.put_slice(AGREED);
-                [agreed.decree.0, agreed.digest].into_iter().for_each(|number| into.put_u64_le(number));
-                into.put_u32_le(agreed.version);
-            }
+            Kind::Digest(record) => into.put_slice(&[DIGEST, &record.encode()].concat()),
+            Kind::Readable(through) => into.put_slice(&[READABLE, &through.0.to_le_bytes()].concat()),
             _ => {}
         }
     }
 
-    /// The agreed digest that this request records, if any.
+    /// The request, if it says something about an earlier decree: a skip or a record. Returns quickly for all other requests.
     #[inline]
-    pub(crate) fn agreed_in(request: &[u8]) -> Option<AgreedDigest> {
-        let (decree, rest) = request.strip_prefix(&[ALARM])?.strip_prefix(AGREED)?.split_first_chunk()?;
-        let (digest, version) = rest.split_first_chunk()?;
-        Some(AgreedDigest {
-            decree: Decree(u64::from_le_bytes(*decree)),
-            digest: u64::from_le_bytes(*digest),
-            version: u32::from_le_bytes(version.try_into().ok()?),
-        })
+    pub(crate) fn about_the_past(request: &[u8]) -> Option<Kind> {
+        let rest = request.strip_prefix(&[ALARM])?;
+        if let Some(record) = rest.strip_prefix(DIGEST) {
+            DigestRecord::decode(record).map(Kind::Digest)
+        } else if let Some(decree) = rest.strip_prefix(READABLE) {
+            Some(Kind::Readable(Decree(u64::from_le_bytes(decree.try_into().ok()?))))
+        } else {
+            Kind::skip_in(request).map(Kind::Skip)
+        }
     }
 
     /// The position that this request orders to skip, if any. Returns quickly for all other requests.
@@ -280,8 +296,7 @@ impl Request<'_> {
             });
         }
         if kind == Kind::Alarm
-            && let Some(kind) =
-                Kind::skip_in(bytes).map(Kind::Skip).or_else(|| Kind::agreed_in(bytes).map(Kind::Agreed))
+            && let Some(kind) = Kind::about_the_past(bytes)
         {
             return Ok(Request { kind, time, command: &[] });
         }
@@ -333,10 +348,27 @@ mod tests {
         );
         assert_eq!((&skip.bare(None)[..], Request::read(bytes).kind), (&bytes[..], skip));
         let (agreed, bytes) = (
-            Kind::Agreed(AgreedDigest { decree: Decree(7), digest: 8, version: 9 }),
+            Kind::Digest(DigestRecord { decree: Decree(7), digest: 8, since: 9, ..DigestRecord::default() }),
             b"\x03RSLAGREE\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x09\0\0\0",
         );
         assert_eq!((&agreed.bare(None)[..], Request::read(bytes).kind), (&bytes[..], agreed));
+        let objection = DigestRecord {
+            decree: Decree(7),
+            digest: 8,
+            since: 9,
+            scheme: 1,
+            basis: crate::replicated::Basis::OlderBuild(10),
+        };
+        for (kind, bytes) in [
+            (
+                Kind::Digest(objection),
+                &b"\x03RSLAGREE\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x09\0\0\0\x01\0\0\0\x01\0\0\0\x0a\0\0\0"
+                    [..],
+            ),
+            (Kind::Readable(Decree(7)), b"\x03RSLKNOWN\x07\0\0\0\0\0\0\0"),
+        ] {
+            assert_eq!((&kind.bare(None)[..], Request::read(bytes).kind), (bytes, kind));
+        }
         for (is_demanded, bytes) in [(false, &b"\x03RSLCHECK"[..]), (true, b"\x03RSLCHECK!")] {
             let kind = Kind::Check { is_demanded };
             assert_eq!(

@@ -9,6 +9,8 @@ use super::{Clients, Position, Time};
 
 /// Precedes the clients in a checkpoint. Default rules are left out, so that earlier releases can read the checkpoint.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
+/// Begins a state that a build has saved before the set had its version. That version follows [V7-63].
+const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
 /// The part of the replicated state, outside the application, that decides how commands are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,10 +35,23 @@ impl Rules {
         })
     }
 
-    /// Reads the rules at the beginning of a checkpoint. Also returns a reader for the rest of the checkpoint.
-    fn load(from: &mut dyn Read) -> io::Result<(Rules, impl Read)> {
-        let (mut first, mut rules) = (vec![0; MAGIC.len()], Rules::default());
+    /// Like [`save`](Self::save), for a state that a build of this version saves. An older build will refuse it.
+    pub(super) fn save_as(&self, build: u32, into: &mut dyn Write) -> io::Result<()> {
+        if build > self.version {
+            into.write_all(SAVED_BY)?;
+            into.write_u32::<LE>(build)?;
+        }
+        self.save(into)
+    }
+
+    /// Reads the rules at the beginning of a checkpoint for a build of this version. Also returns a reader for the rest of the checkpoint.
+    fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, impl Read)> {
+        let (mut first, mut rules, mut saved_by) = (vec![0; MAGIC.len()], Rules::default(), 0);
         from.read_exact(&mut first)?;
+        if first == SAVED_BY {
+            saved_by = from.read_u32::<LE>()?;
+            from.read_exact(&mut first)?;
+        }
         if first == MAGIC {
             first.clear();
             rules.version = from.read_u32::<LE>()?;
@@ -46,14 +61,32 @@ impl Rules {
                     .push(Position { decree: Decree(from.read_u64::<LE>()?), index: from.read_u32::<LE>()? });
             }
         }
+        TooOld::check(rules.version, build)?;
+        if saved_by > build {
+            return Err(io::Error::other(format!(
+                "a newer build, of version {saved_by}, has saved it during an upgrade, and this member has version {build}"
+            )));
+        }
         Ok((rules, io::Cursor::new(first).chain(from)))
     }
 }
 
 /// Reads all of a checkpoint that precedes the state of the application.
 pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
-    let (rules, mut rest) = Rules::load(from)?;
+    load_head_as(u32::MAX, from)
+}
+
+/// Like [`load_head`], and fails if a build of this version must not load the state.
+pub(super) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
+    let (rules, mut rest) = Rules::load(from, build)?;
     Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))
+}
+
+/// The version of the build that has saved a state before the set had that version. Otherwise 0.
+pub(crate) fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
+    let mut first = Vec::new();
+    from.take(SAVED_BY.len() as u64).read_to_end(&mut first)?;
+    if first == SAVED_BY { from.read_u32::<LE>() } else { Ok(0) }
 }
 
 /// The set has a version that the application of this member does not know.
@@ -97,8 +130,21 @@ mod tests {
             assert_eq!(bytes, head);
             bytes.extend(b"RSLAPP01 and more");
             let mut from = &bytes[..];
-            let (loaded, rest) = Rules::load(&mut from).unwrap();
+            let (loaded, rest) = Rules::load(&mut from, 7).unwrap();
             assert_eq!((loaded, &*io::read_to_string(rest).unwrap()), (rules, "RSLAPP01 and more"));
         }
+    }
+
+    /// [V7-63]
+    #[test]
+    fn an_older_build_refuses_what_a_newer_one_has_saved_during_an_upgrade() {
+        let saved = |build| {
+            let mut bytes = Vec::new();
+            Rules { version: 1, skipped: Vec::new() }.save_as(build, &mut bytes).map(|()| bytes).unwrap()
+        };
+        assert_eq!(saved(2), [&b"RSLAPP06\x02\0\0\0"[..], &saved(1)].concat());
+        assert_eq!([1, 2].map(|build| saved_by(&mut &saved(build)[..]).unwrap()), [0, 2]);
+        let refusal = |build| Rules::load(&mut &saved(2)[..], build).err().map(|error| TooOld::is(&error));
+        assert_eq!([0, 1, 2].map(refusal), [Some(true), Some(false), None]);
     }
 }

@@ -11,8 +11,9 @@ use rsl_core_storage::StoredPosition;
 use super::answers::Answers;
 use super::notes::read_position;
 use super::request::Head;
-use super::rules::{TooOld, load_head};
+use super::rules::{TooOld, load_head_as};
 use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Rules, Time, read_head};
+use crate::shared::StoredVerdict;
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,6 +126,11 @@ impl<A: Application> State<A> {
         })
     }
 
+    /// What a state on disk keeps of the digests in the log. The next batch stores it.
+    pub(super) fn stored_verdict(&mut self) -> Option<&mut StoredVerdict> {
+        self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
+    }
+
     pub(super) fn is_sync_due(&self, host: &impl Host) -> bool {
         self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC_INTERVAL)
     }
@@ -148,8 +154,7 @@ impl<A: Application> State<A> {
         let (mut clients, application) = (Clients::default(), &mut self.application);
         self.decree = position.decree;
         if let Some(from) = from {
-            (self.rules, clients, self.time) = load_head(from)?;
-            TooOld::check(self.rules.version, own_version)?;
+            (self.rules, clients, self.time) = load_head_as(own_version, from)?;
             // A crash during the load leaves a partial state, which `read_position` recognizes by these notes.
             let mut notebook = Notebook::default();
             let loading =

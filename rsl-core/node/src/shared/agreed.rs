@@ -1,52 +1,356 @@
-//! The digests that the members have agreed on in the log, and whether this member's state reproduces them [V7-58].
+//! The digests in the log, and the verdict that they give on this member's state. Nothing else judges a state [V7-58].
 
 use crate::types::Decree;
 
-/// A digest that members have agreed on.
+/// How a build computes the digest of its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AgreedDigest {
+pub(crate) struct DigestKind {
+    /// The version of the build, and the oldest version that computes the same digest.
+    pub(crate) version: u32,
+    pub(crate) since: u32,
+    /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
+    pub(crate) scheme: u32,
+}
+
+impl DigestKind {
+    /// Whether both builds give equal digests for equal states.
+    pub(crate) fn is_like(self, other: DigestKind) -> bool {
+        self.scheme == other.scheme && self.since.max(other.since) <= self.version.min(other.version)
+    }
+
+    /// Whether this build must have the recorded digest.
+    pub(crate) fn is_bound_by(self, record: DigestRecord) -> bool {
+        self.scheme == record.scheme && (self.since..=self.version).contains(&record.since)
+    }
+}
+
+/// Why a digest is in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Basis {
+    /// A majority of the voters has it, and no running voter with an older build has another.
+    #[default]
+    Majority,
+    /// A voter with this version has it, and a newer build has another. That decides nothing, but the newer builds wait.
+    OlderBuild(u32),
+    /// The member that an operator has chosen has it.
+    Operator,
+}
+
+/// A digest in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DigestRecord {
     /// The digest is of the state after this decree.
     pub decree: Decree,
     /// The digest.
     pub digest: u64,
-    /// The lowest version of the service among the members that had it.
-    pub version: u32,
+    /// The oldest version of the service that computes this digest.
+    pub since: u32,
+    /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
+    pub scheme: u32,
+    /// Why it is in the log.
+    pub basis: Basis,
 }
 
-impl AgreedDigest {
-    /// Whether this record supersedes `earlier`: it has a later decree, or the same decree and comes from an older build.
-    pub(crate) fn replaces(self, earlier: AgreedDigest) -> bool {
-        self.decree > earlier.decree || (self.decree == earlier.decree && self.version < earlier.version)
+impl DigestRecord {
+    /// The length of the bytes that release 1.1.0 reads. They hold a majority's digest of scheme 0.
+    const SHORT: usize = 20;
+
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let (basis, version) = match self.basis {
+            Basis::Majority => (0, 0),
+            Basis::OlderBuild(version) => (1, version),
+            Basis::Operator => (2, 0),
+        };
+        let mut bytes = [self.decree.0, self.digest].map(u64::to_le_bytes).concat();
+        bytes.extend([self.since, self.scheme, basis, version].map(u32::to_le_bytes).as_flattened());
+        if (self.scheme, basis) == (0, 0) {
+            bytes.truncate(DigestRecord::SHORT);
+        }
+        bytes
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<DigestRecord> {
+        let (decree, rest) = bytes.split_first_chunk()?;
+        let (digest, rest) = rest.split_first_chunk()?;
+        let [since, scheme, basis, version] = match rest.as_chunks() {
+            (&[since], []) => [since, [0; 4], [0; 4], [0; 4]],
+            (&[since, scheme, basis, version], []) => [since, scheme, basis, version],
+            _ => return None,
+        }
+        .map(u32::from_le_bytes);
+        let basis = *[Basis::Majority, Basis::OlderBuild(version), Basis::Operator]
+            .get(usize::try_from(basis).ok()?)?;
+        let (decree, digest) = (Decree(u64::from_le_bytes(*decree)), u64::from_le_bytes(*digest));
+        Some(DigestRecord { decree, digest, since, scheme, basis })
     }
 }
 
-/// How the state compares with the agreed digests since it was loaded.
+/// A digest in the log that the state has contradicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    pub(crate) record: DigestRecord,
+    /// The member neither serves nor leads. Otherwise it is only in dispute with an older build, and serves without being ready.
+    pub(crate) stops: bool,
+}
+
+/// What a state on disk remembers of the digests. A state in memory finds the same again when it replays its log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StoredVerdict {
+    /// See [`Agreement::applied_by`]. 0 unless that is above the version of the set.
+    pub(crate) applied_by: u32,
+    /// The digest that the state has contradicted, or else one that no later batch has outdated.
+    pub(crate) record: Option<DigestRecord>,
+    pub(crate) is_contradicted: bool,
+}
+
+/// How the state compares with the digests in the log since it was loaded.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
-    /// The newest agreed digest that was executed, whether or not it binds this build.
-    pub(crate) newest: AgreedDigest,
-    /// The newest agreed digest that binds this build. A start reads ahead to find it, so that the replay takes only that digest.
-    pub(crate) expected: AgreedDigest,
-    /// The newest decree at which the state has matched the agreed digest, or was not bound by it.
+    /// `None` if the application has no digest.
+    pub(crate) kind: Option<DigestKind>,
+    /// The decree of the newest digest whose record was executed, whether or not it binds this build.
+    executed: Decree,
+    /// The newest digest that decides, and an older build's digest after it. Execution may not have reached their decrees yet.
+    expected: Option<DigestRecord>,
+    objection: Option<DigestRecord>,
+    /// The newest of those at the start. The replay takes no digests before it.
+    at_start: Decree,
+    /// The last record with which the state was compared.
+    compared: Option<DigestRecord>,
+    /// The newest decree at which the state has matched a digest that decides, or was not bound by it.
     pub(crate) reproduced: Decree,
-    /// The agreed digest that the state has failed to match.
-    pub(crate) refuted: Option<AgreedDigest>,
+    contradicted: Option<DigestRecord>,
+    /// The store has brought its verdict from an earlier run, whose digest may have been at fault.
+    is_inherited: bool,
+    /// The newest version that has applied commands since the state last matched. A store keeps it through a rollback, so that the
+    /// mistakes of the withdrawn build do not count as those of an older one.
+    pub(crate) applied_by: u32,
+    /// An operator has said that this state is right, which suspends its verdict.
+    pub(crate) is_chosen: bool,
+    /// An operator has chosen the state after this decree. A replay may not lead to it, so it needs a checkpoint.
+    pub(crate) to_save: Decree,
 }
 
 impl Agreement {
-    /// Records an agreed digest from the log. The state may not have reached its decree yet.
-    pub(crate) fn expect(&mut self, agreed: AgreedDigest) {
-        if agreed.replaces(self.expected) {
-            self.expected = agreed;
+    pub(crate) fn new(kind: Option<DigestKind>) -> Agreement {
+        Agreement { kind, applied_by: kind.map_or(0, |kind| kind.version), ..Agreement::default() }
+    }
+
+    fn is_bound_by(&self, record: DigestRecord) -> bool {
+        self.kind.is_some_and(|kind| kind.is_bound_by(record))
+    }
+
+    fn newest_expected(&self) -> Decree {
+        self.objection.or(self.expected).map_or(Decree::ZERO, |record| record.decree)
+    }
+
+    /// The decree of the newest digest that the log is known to have.
+    pub(crate) fn newest(&self) -> Decree {
+        self.executed.max(self.newest_expected())
+    }
+
+    /// Whether an older build has objected, and nothing has been decided since.
+    pub(crate) const fn is_disputed(&self) -> bool {
+        self.objection.is_some()
+    }
+
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        let record = self.contradicted.filter(|_| !self.is_chosen)?;
+        // A store that an older build has opened again was made by a build that the operator has withdrawn.
+        let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
+        Some(Verdict { record, stops: !waits })
+    }
+
+    /// Notes a record of the log. The state may not have reached its decree yet. Of two records for one decree, the first counts.
+    pub(crate) fn expect(&mut self, record: DigestRecord) {
+        if record.decree <= self.newest_expected() || !self.is_bound_by(record) {
+            return;
+        }
+        match record.basis {
+            Basis::OlderBuild(_) => self.objection = Some(record),
+            Basis::Majority | Basis::Operator => (self.expected, self.objection) = (Some(record), None),
         }
     }
 
-    /// Compares a digest of this member's state with the expected one.
-    pub(crate) fn compare(&mut self, decree: Decree, digest: u64) {
-        if (decree, digest) == (self.expected.decree, self.expected.digest) {
-            self.reproduced = self.reproduced.max(decree);
-        } else if decree == self.expected.decree {
-            self.refuted.get_or_insert(self.expected);
+    /// Called when a start has read the records of its log.
+    pub(crate) fn begin_replay(&mut self) {
+        self.at_start = self.newest_expected();
+    }
+
+    /// Whether the digest of this decree has to be taken at any cost, or must be left out. `None` if the cost decides.
+    pub(crate) fn needs_digest(&self, decree: Decree) -> Option<bool> {
+        let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
+        if is_of(self.objection) || (is_of(self.expected) && self.compared.is_none()) {
+            Some(true)
+        } else {
+            (decree <= self.at_start).then_some(false)
+        }
+    }
+
+    /// Takes a new digest of the state, whose record may be known already.
+    pub(crate) fn take_digest(&mut self, decree: Decree, digest: u64) {
+        if let Some(record) =
+            [self.expected, self.objection].into_iter().flatten().find(|record| record.decree == decree)
+        {
+            self.compare(record, digest);
+        }
+    }
+
+    /// Executes a record. `digest` is that of the state at its decree, if this member has taken it.
+    pub(crate) fn execute(&mut self, record: DigestRecord, digest: Option<u64>) {
+        if record.decree <= self.executed {
+            return;
+        }
+        self.executed = record.decree;
+        self.expect(record);
+        if !self.is_bound_by(record) {
+            if !matches!(record.basis, Basis::OlderBuild(_)) {
+                self.reproduced = self.reproduced.max(record.decree);
+            }
+        } else if let Some(digest) = digest {
+            self.compare(record, digest);
+        }
+    }
+
+    fn compare(&mut self, record: DigestRecord, digest: u64) {
+        if self.compared.is_some_and(|last| last.decree > record.decree) {
+            return;
+        }
+        let last = self.compared.replace(record);
+        match (record.basis, digest == record.digest) {
+            (Basis::OlderBuild(older), false) if self.applied_by > older => {
+                self.contradicted.get_or_insert(record);
+            }
+            (Basis::OlderBuild(_), _) => {}
+            (basis, false) => {
+                // The first contradiction shows best where the difference began.
+                if basis == Basis::Operator || self.contradicted.is_none_or(|first| first.basis != basis) {
+                    self.contradicted = Some(record);
+                }
+                self.is_inherited = false;
+            }
+            (basis, true) => {
+                self.reproduced = self.reproduced.max(record.decree);
+                self.applied_by = self.kind.map_or(0, |kind| kind.version);
+                let lifted = self.contradicted.take_if(|_| basis == Basis::Operator || self.is_inherited);
+                if basis == Basis::Operator
+                    && (lifted.is_some() || last.is_none_or(|last| last.basis != basis))
+                {
+                    self.to_save = record.decree;
+                }
+            }
+        }
+    }
+
+    /// What a store has to keep with the batch of the decree `now`. The state has not changed since `changed_at`.
+    pub(crate) fn to_store(&self, set_version: u32, changed_at: Decree, now: Decree) -> StoredVerdict {
+        let covering = self.expected.filter(|record| (changed_at..=now).contains(&record.decree));
+        StoredVerdict {
+            applied_by: if self.applied_by > set_version { self.applied_by } else { 0 },
+            record: self.contradicted.or(covering),
+            is_contradicted: self.contradicted.is_some(),
+        }
+    }
+
+    /// Takes over what a store has kept. Returns the decree of a digest that the state must have as it is.
+    pub(crate) fn resume(&mut self, stored: StoredVerdict) -> Option<Decree> {
+        self.applied_by = self.applied_by.max(stored.applied_by);
+        let record = stored.record.filter(|record| self.is_bound_by(*record))?;
+        if stored.is_contradicted {
+            (self.contradicted, self.is_inherited) = (Some(record), true);
+            return None;
+        }
+        self.expect(record);
+        Some(record.decree)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RIGHT: u64 = 7;
+    const WRONG: u64 = 8;
+
+    fn build(version: u32) -> Agreement {
+        Agreement::new(Some(DigestKind { version, since: 0, scheme: 0 }))
+    }
+
+    fn record(decree: u64, basis: Basis) -> DigestRecord {
+        DigestRecord { decree: Decree(decree), digest: RIGHT, basis, ..DigestRecord::default() }
+    }
+
+    fn stops(agreement: &Agreement) -> Option<bool> {
+        agreement.verdict().map(|verdict| verdict.stops)
+    }
+
+    fn restarted(agreement: &Agreement, version: u32) -> Agreement {
+        let mut next = build(version);
+        assert_eq!(next.resume(agreement.to_store(1, Decree(90), Decree(90))), None);
+        next
+    }
+
+    /// [V7-58]
+    #[test]
+    fn a_digest_in_the_log_binds_every_version_that_computes_it() {
+        let kind = |version, since, scheme| DigestKind { version, since, scheme };
+        let of = |since, scheme| DigestRecord { since, scheme, ..record(1, Basis::Majority) };
+        assert!(kind(1, 0, 0).is_bound_by(of(0, 0)) && kind(3, 2, 0).is_bound_by(of(2, 0)));
+        assert!(!kind(1, 0, 0).is_bound_by(of(2, 0)) && !kind(2, 2, 0).is_bound_by(of(0, 0)));
+        assert!(!kind(1, 0, 1).is_bound_by(of(0, 0)));
+        assert!(kind(1, 0, 0).is_like(kind(2, 0, 0)) && !kind(1, 0, 0).is_like(kind(2, 2, 0)));
+    }
+
+    /// [V7-58]
+    #[test]
+    fn only_an_operator_lifts_a_verdict_within_a_run() {
+        let mut member = build(1);
+        member.execute(record(10, Basis::Majority), Some(WRONG));
+        member.execute(record(20, Basis::Majority), Some(RIGHT));
+        assert_eq!((stops(&member), member.to_save), (Some(true), Decree::ZERO));
+        member.execute(record(30, Basis::Operator), Some(RIGHT));
+        member.execute(record(40, Basis::Operator), Some(RIGHT));
+        assert_eq!((stops(&member), member.to_save), (None, Decree(30)));
+    }
+
+    /// [V7-58]
+    #[test]
+    fn a_store_that_a_withdrawn_build_has_spoiled_does_not_serve() {
+        let objection = record(10, Basis::OlderBuild(1));
+        let (mut newer, mut older) = (build(2), build(1));
+        let mut early = restarted(&newer, 1);
+        for member in [&mut newer, &mut older, &mut early] {
+            member.execute(objection, Some(WRONG));
+        }
+        assert_eq!([&newer, &older, &early].map(stops), [Some(false), None, Some(true)]);
+        assert_eq!([2, 1].map(|version| stops(&restarted(&newer, version))), [Some(false), Some(true)]);
+        // The digest of the withdrawn build may have been at fault, and not its state.
+        let mut back = restarted(&newer, 1);
+        back.execute(record(20, Basis::Majority), Some(RIGHT));
+        assert_eq!((stops(&back), back.applied_by), (None, 1));
+    }
+
+    /// [V7-58]
+    #[test]
+    fn a_start_checks_a_store_that_a_digest_still_covers() {
+        let mut member = build(1);
+        member.execute(record(10, Basis::Majority), None);
+        for (changed_at, covered) in [(10, Some(Decree(10))), (11, None)] {
+            assert_eq!(build(1).resume(member.to_store(1, Decree(changed_at), Decree(12))), covered);
+        }
+    }
+
+    #[test]
+    fn records_come_back_whole_or_not_at_all() {
+        for (basis, scheme) in
+            [(Basis::Majority, 0), (Basis::Majority, 1), (Basis::OlderBuild(3), 0), (Basis::Operator, 0)]
+        {
+            let record = DigestRecord { since: 2, scheme, ..record(9, basis) };
+            let bytes = record.encode();
+            assert_eq!(
+                [DigestRecord::decode(&bytes), DigestRecord::decode(&bytes[1..])],
+                [Some(record), None]
+            );
         }
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct Breadcrumb {
     /// This start is still executing its log, which ends with the decree `end_of_start`.
     is_starting: AtomicBool,
     end_of_start: AtomicU64,
+    /// The decree at which the application has failed in the last run, or 0.
+    failed_at: AtomicU64,
     file: Mutex<NoteFile>,
 }
 
@@ -55,6 +57,8 @@ impl Breadcrumb {
                 "the last run has ended in {unfinished} (see docs/RECOVERY.md#a-poison-command)"
             );
         }
+        let failed = note.unfinished.filter(|_| !note.why.is_empty());
+        self.failed_at.store(failed.map_or(0, |unfinished| unfinished.decree.0), SeqCst);
         self.is_starting.store(true, SeqCst);
         [&self.applied, &self.written].into_iter().for_each(|decree| decree.store(note.applied.0, SeqCst));
         let (directory, is_tracing) =
@@ -74,6 +78,11 @@ impl Breadcrumb {
     /// Whether the application has applied this decree before, in this run or an earlier one.
     pub(crate) fn has_applied(&self, decree: Decree) -> bool {
         decree.0 <= self.applied.load(SeqCst)
+    }
+
+    /// Whether the last run has ended with a failure of the application at this decree.
+    pub(crate) fn has_failed_at(&self, decree: Decree) -> bool {
+        decree.0 == self.failed_at.load(SeqCst)
     }
 
     /// Whether the file lacks an applied decree.

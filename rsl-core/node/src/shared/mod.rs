@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 
 pub(crate) use self::admission::Taken;
 pub use self::admission::{Admission, Grouping, Stopwatch};
-pub use self::agreed::AgreedDigest;
-pub(crate) use self::agreed::Agreement;
+pub(crate) use self::agreed::{Agreement, DigestKind, StoredVerdict, Verdict};
+pub use self::agreed::{Basis, DigestRecord};
 pub(crate) use self::breadcrumb::Breadcrumb;
 pub use self::callbacks::{CallbackLock, Inside};
 pub use self::checksums::samples_differ;
@@ -104,6 +104,9 @@ impl NodeState {
         self.service.breadcrumb.set_end_of_start(recovered.accepted.decree());
         progress
             .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
+        progress.set_refuted(
+            !progress.lacks_state() && self.service.verdict().is_some_and(|verdict| verdict.stops),
+        );
         progress.set_executed(recovered.executed);
         progress.set_finished(recovered.executed);
         progress.set_passed(recovered.executed);
@@ -120,9 +123,13 @@ impl NodeState {
     /// Accepts a request for whichever member is primary.
     ///
     /// # Errors
-    /// Like [`Admission::submit`]. Also while the state is missing: a copied state might contain the request, but not its answer.
+    /// Like [`Admission::submit`]. Also without a usable state: a copied state might contain the request, but not its answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
-        if self.progress.lacks_state() { Err(Refused::NotForwarded) } else { self.admission.forward(write) }
+        if self.progress.has_usable_state() {
+            self.admission.forward(write)
+        } else {
+            Err(Refused::NotForwarded)
+        }
     }
 
     /// Called when a decree is executed and its callers have their answers.
@@ -165,7 +172,7 @@ impl NodeState {
     }
 
     pub(crate) fn allows_saving(&self) -> bool {
-        self.allows_saving.load(Ordering::SeqCst) && !self.service.is_refuted()
+        self.allows_saving.load(Ordering::SeqCst) && self.service.verdict().is_none()
     }
 
     /// Notes that the application cannot continue. The first call returns the reason with which the caller stops the replica.

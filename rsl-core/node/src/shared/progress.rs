@@ -17,6 +17,8 @@ pub struct Progress {
     passed: AtomicU64,
     /// A state on disk has to be copied from another member.
     lacks_state: AtomicBool,
+    /// The state contradicts a digest in the log.
+    is_refuted: AtomicBool,
     /// The end of the primary's lease in microseconds of the replica's clock, or 0.
     lease: AtomicU64,
     saving: AtomicBool,
@@ -64,7 +66,7 @@ impl Progress {
     /// needs its execution to have begun.
     pub fn is_readable(&self, at: Decree, whole: bool) -> bool {
         let reached = if whole { self.finished() } else { self.executed() };
-        reached >= at && !self.lacks_state()
+        reached >= at && self.has_usable_state()
     }
 
     /// Whether a lease shows that the state contains everything that was answered before this call.
@@ -89,6 +91,20 @@ impl Progress {
 
     pub(crate) fn set_lacks_state(&self, yes: bool) {
         self.lacks_state.store(yes, Ordering::SeqCst);
+    }
+
+    /// Whether the state contradicts a digest in the log, so that it must not be served [V7-58].
+    pub fn is_refuted(&self) -> bool {
+        self.is_refuted.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_refuted(&self, yes: bool) {
+        self.is_refuted.store(yes, Ordering::SeqCst);
+    }
+
+    /// Whether the application has a state from which it may answer clients.
+    pub fn has_usable_state(&self) -> bool {
+        !self.lacks_state() && !self.is_refuted()
     }
 
     /// When the lease of this primary ends.

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{AgreedDigest, Agreement, Breadcrumb, Checksums, MajorityClock, Trail};
+use super::{Agreement, Basis, Breadcrumb, Checksums, DigestKind, MajorityClock, Trail, Verdict};
 use crate::format::{Repair, Repairs};
 use crate::replicated::{Kind, Position, Rules, Time};
 use crate::types::{Decree, Instant};
@@ -26,6 +26,9 @@ pub struct Traits {
     pub keeps_time: bool,
     /// The application offers a digest of its state.
     pub has_digest: bool,
+    /// 0 for a digest of the service's own. A state helper of the library has another number for each way in which a release has computed
+    /// its digest, and only digests of one scheme are compared [V7-60].
+    pub digest_scheme: u32,
     /// The highest version of the set that the application can run.
     pub version: u32,
 }
@@ -75,12 +78,26 @@ pub(crate) struct Applied {
     pub(crate) changed_at: Decree,
     /// The last attempt to take a digest has failed.
     pub(crate) lacks_digest: bool,
+    /// This run has applied a command that asks to be checked for unknown fields.
+    pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
     /// The decree of the newest checkpoint that has waited for an agreed digest.
     pub(crate) to_cover: Option<Decree>,
 }
 
 impl Applied {
+    /// The digest of the state after this decree, if this member has taken it lately.
+    pub(crate) fn digest_at(&self, decree: Decree) -> Option<u64> {
+        self.digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
+    }
+
+    /// The newest decree at which the state has matched a digest in the log. `None` if the application gives no digests.
+    pub(crate) fn reproduced(&self) -> Option<Decree> {
+        let agreement = &self.agreement;
+        let reproduced = if agreement.verdict().is_some() { Decree::ZERO } else { agreement.reproduced };
+        (agreement.kind.is_some() && !self.lacks_digest).then_some(reproduced)
+    }
+
     /// Begins new checksums after this decree, because this process has not computed the earlier answers.
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.answers.restart(decree);
@@ -112,9 +129,14 @@ pub struct ServiceState {
     pub(crate) has_news: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
     pub(crate) cannot_agree: AtomicBool,
-    /// Why the last checkpoint has failed its proof at this member. The second is set if it has failed at all other reachable members.
-    pub(crate) failed_proof: Mutex<Option<String>>,
-    pub(crate) failed_proof_of_others: Mutex<Option<String>>,
+    /// The commands up to this decree need no check for unknown fields, as the log of this member or of another one says [V7-53].
+    readable_through: AtomicU64,
+    /// As primary, this member saves its checkpoints itself, because the others have none that it can use.
+    pub(crate) saves_itself: AtomicBool,
+    /// Why the last checkpoint has failed at this member, in `save` or in its proof. The second is set if it has failed at all other
+    /// members from which a primary could copy it.
+    pub(crate) failed_save: Mutex<Option<String>>,
+    pub(crate) failed_save_of_others: Mutex<Option<String>>,
 }
 
 impl ServiceState {
@@ -132,43 +154,59 @@ impl ServiceState {
         self.checks.get().copied().unwrap_or_default()
     }
 
-    /// Whether this build must reproduce the agreed digest. It need not if a newer build, whose digest may differ, has made it [V7-58].
-    pub(crate) fn is_bound_by(&self, agreed: AgreedDigest) -> bool {
-        let versions =
-            |traits: &Traits| self.checks().digest_since_version.min(traits.version)..=traits.version;
-        self.traits
-            .get()
-            .is_some_and(|traits| traits.has_digest && versions(traits).contains(&agreed.version))
+    /// How this build computes its digest. `None` if it has none.
+    pub(crate) fn digest_kind(&self) -> Option<DigestKind> {
+        let Traits { version, digest_scheme: scheme, .. } =
+            *self.traits.get().filter(|traits| traits.has_digest)?;
+        Some(DigestKind { version, since: self.checks().digest_since_version.min(version), scheme })
     }
 
-    /// The newest decree at which the state has matched the agreed digest. `None` if the application gives no digests.
-    pub(crate) fn reproduced(&self, applied: &Applied) -> Option<Decree> {
-        let has_digest = self.traits.get().is_some_and(|traits| traits.has_digest) && !applied.lacks_digest;
-        has_digest.then(|| {
-            if applied.agreement.refuted.is_some() { Decree::ZERO } else { applied.agreement.reproduced }
-        })
+    /// The digest in the log that the state has contradicted.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.applied.lock().agreement.verdict()
     }
 
-    /// Whether the state has failed to match an agreed digest in the log.
-    pub(crate) fn is_refuted(&self) -> bool {
-        self.applied.lock().agreement.refuted.is_some()
+    /// The version of the set, while builds of that version must be able to return to this directory [V7-63].
+    pub(crate) fn way_back(&self) -> Option<u32> {
+        let (own, applied) = (self.traits.get()?.version, self.applied.lock());
+        (own > applied.rules.version || applied.agreement.is_disputed()).then_some(applied.rules.version)
+    }
+
+    /// The commands up to this decree need no check for unknown fields.
+    pub fn readable_through(&self) -> Decree {
+        Decree(self.readable_through.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn note_readable(&self, through: Decree) {
+        self.readable_through.fetch_max(through.0, Ordering::Relaxed);
+    }
+
+    /// Whether the commands of this decree need no check for unknown fields [V7-53].
+    pub(crate) fn is_readable(&self, decree: Decree) -> bool {
+        // Without a digest, nothing would show the effect of a field that a restart drops after all.
+        let stays_failed = || {
+            self.breadcrumb.has_failed_at(decree)
+                && !self.traits.get().is_some_and(|traits| traits.has_digest)
+        };
+        self.breadcrumb.has_applied(decree) || (decree <= self.readable_through() && !stays_failed())
     }
 
     /// Whether the checkpoint of this decree may be published. If not, the member asks for a later digest. That digest exposes a state that
     /// only this build produces, and lets every start check what it has loaded [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
-        let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.refuted.is_none();
-        let may = is_excused || self.reproduced(&applied).is_none_or(|reproduced| reproduced > decree);
+        let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.verdict().is_none();
+        let may = is_excused || applied.reproduced().is_none_or(|reproduced| reproduced > decree);
         if !may && applied.to_cover.replace(decree) != Some(decree) {
             self.has_news.store(true, Ordering::Relaxed);
         }
         may
     }
 
-    /// The failed proof that keeps the leader from getting a checkpoint, if any. `saves_here`: the leader saves the checkpoint itself.
-    pub fn failed_proof(&self, saves_here: bool) -> Option<String> {
-        if saves_here { &self.failed_proof } else { &self.failed_proof_of_others }.lock().clone()
+    /// The failure of the application that keeps the leader from getting a checkpoint, if any. `is_alone`: it is the only voter.
+    pub fn failed_save(&self, is_alone: bool) -> Option<String> {
+        let saves_here = is_alone || self.saves_itself.load(Ordering::Relaxed);
+        if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
     }
 
     pub(crate) fn attach(&self, traits: Traits) {
@@ -199,21 +237,32 @@ impl ServiceState {
         }
     }
 
-    /// Records the skips that a committed vote orders. Returns whether any is new [V7-52].
-    pub(crate) fn note_skips(&self, vote: &Vote) -> bool {
+    /// Reads what a committed vote says about earlier decrees, before execution reaches those. Returns whether it has a new skip [V7-52].
+    pub(crate) fn read_ahead(&self, vote: &Vote) -> bool {
         if !self.is_on() {
             return false;
         }
-        let skips: Vec<Position> = vote.request_slices().filter_map(Kind::skip_in).collect();
+        let mut skips = Vec::new();
+        for kind in vote.request_slices().filter_map(Kind::about_the_past) {
+            match kind {
+                Kind::Skip(position) => skips.push(position),
+                kind => self.note_record(kind),
+            }
+        }
         !skips.is_empty() && self.repairs.lock().add_skips(&skips)
     }
 
-    /// Records the agreed digests in a vote of the log, before a replay reaches their decrees.
-    pub(crate) fn note_agreed(&self, vote: &Vote) {
-        for agreed in
-            vote.request_slices().filter_map(Kind::agreed_in).filter(|agreed| self.is_bound_by(*agreed))
-        {
-            self.applied.lock().agreement.expect(agreed);
+    /// Notes a recorded digest, or a record of the readable commands.
+    pub(crate) fn note_record(&self, kind: Kind) {
+        match kind {
+            Kind::Digest(record) => {
+                self.applied.lock().agreement.expect(record);
+                if !matches!(record.basis, Basis::OlderBuild(_)) {
+                    self.note_readable(record.decree);
+                }
+            }
+            Kind::Readable(through) => self.note_readable(through),
+            _ => {}
         }
     }
 

@@ -33,6 +33,11 @@ pub trait StartTarget: RestoreTarget {
     /// How the start resumes from the position of the state on disk. `None` for a state in memory.
     fn resume(&self) -> Option<Resume>;
 
+    /// The version of the set, if builds of that version must be able to return to the directory.
+    fn way_back(&self) -> Option<u32> {
+        None
+    }
+
     /// Called when the application has refused a checkpoint. Returns whether it can start without a state, and copy another member's.
     fn does_without_state(&mut self, why: String) -> bool;
 
@@ -182,8 +187,10 @@ impl Start<'_> {
         let key =
             journal.as_deref().map(|journal| directory::note_journal(journal, &directory, &mut log, random));
         let journal = journal.zip(key.transpose()?);
-        if resume.is_some() {
-            // Copying a store takes far longer than fetching logs, and the receiver counts for no majority meanwhile [XFER-54].
+        let way_back = target.way_back();
+        if resume.is_some() || way_back.is_some() {
+            // Copying a store takes far longer than fetching logs, and the receiver counts for no majority meanwhile. An earlier build
+            // cannot use a newer build's checkpoint at all [XFER-54] [V7-63].
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
@@ -193,6 +200,8 @@ impl Start<'_> {
         files.has_members = self.members.is_some();
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
         files.history_beside = history_beside;
+        files.keep_way_back(way_back);
+        files.find_way_back();
         files.make_room(0);
         Ok(Started {
             files: Arc::new(files),

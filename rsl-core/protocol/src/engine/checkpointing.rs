@@ -44,6 +44,10 @@ struct PendingSave {
 pub(super) struct Checkpointing {
     /// The newest usable checkpoint (CK in the specification).
     current: Option<CheckpointInfo>,
+    /// What the other members are told in place of that [V7-63].
+    offered: Option<LogRange>,
+    /// As primary, this replica saves its checkpoints instead of copying them [V7-63].
+    saves_itself: bool,
     /// The application allows saving [XFER-39].
     allowed: bool,
     /// The save that is due, if any.
@@ -91,6 +95,8 @@ impl Checkpointing {
         });
         Checkpointing {
             current: disk.checkpoint,
+            offered: None,
+            saves_itself: false,
             allowed: true,
             pending: None,
             wished: None,
@@ -180,10 +186,44 @@ impl Checkpointing {
         LogRange { min_decree_in_log: cx.log.min_decree(), checkpointed_decree, checkpoint_size }
     }
 
+    pub(super) const fn offer(&mut self, offered: Option<LogRange>) {
+        self.offered = offered;
+    }
+
+    /// The log and the checkpoint from which other members may learn.
+    pub(super) fn offered(&self, cx: &Context) -> LogRange {
+        let own = self.log_range(cx);
+        self.offered.map_or(own, |offered| LogRange {
+            min_decree_in_log: offered.min_decree_in_log.min(own.min_decree_in_log),
+            ..offered
+        })
+    }
+
+    /// Like [`offered`](Self::offered), for a member that cannot begin without a checkpoint.
+    pub(super) fn offered_to_newcomer(&self, cx: &Context) -> LogRange {
+        let offered = self.offered(cx);
+        if offered.checkpointed_decree > Decree::ZERO {
+            return offered;
+        }
+        LogRange { min_decree_in_log: offered.min_decree_in_log, ..self.log_range(cx) }
+    }
+
+    pub(super) fn set_saves_itself(&mut self, cx: &Context, yes: bool) {
+        self.saves_itself = yes;
+        if let Some(at) = self.copy_at.take_if(|_| yes) {
+            self.want_copy(cx, at);
+        }
+    }
+
+    /// A checkpoint of a state on disk is of use only where it was saved, so such a primary saves its own.
+    fn copies_checkpoints(&self, cx: &Context) -> bool {
+        cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state && !self.saves_itself
+    }
+
     /// The other members save the state after this decree. A primary copies that checkpoint, so that it need not stop for a
     /// save. Any other replica saves its own.
     pub(super) fn want_copy(&mut self, cx: &Context, at: Decree) {
-        if copies_checkpoints(cx) {
+        if self.copies_checkpoints(cx) {
             // A new member may be waiting for the first one.
             if !self.exists() {
                 self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
@@ -249,7 +289,7 @@ impl Checkpointing {
         }
         let at = first.previous();
         let in_vain = self.copy_failures >= COPY_ATTEMPTS && cx.log.files().count() > MAX_LOGS;
-        if copies_checkpoints(cx) && !in_vain {
+        if self.copies_checkpoints(cx) && !in_vain {
             self.copy_at = Some(at);
             self.query_at = Some(cx.now.max(self.copy_after));
         } else {
@@ -412,9 +452,4 @@ impl Checkpointing {
 fn next_due(settings: &Parameters, percent: u32, prng: &mut Prng, now: Instant) -> Option<Instant> {
     let interval = settings.max_checkpoint_interval;
     (!interval.is_zero()).then(|| now + prng.randomize_duration(interval, percent, interval))
-}
-
-/// A checkpoint of a state on disk is of use only where it was saved, so such a primary saves its own.
-fn copies_checkpoints(cx: &Context) -> bool {
-    cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state
 }

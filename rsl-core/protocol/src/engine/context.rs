@@ -122,6 +122,8 @@ pub(super) struct Context {
     pub(super) lacks_state: bool,
     /// It votes and may lead all the same [V7-52].
     pub(super) counts_without_state: bool,
+    /// The application's state contradicts the log [V7-58].
+    pub(super) is_refuted: bool,
     /// The longest vote to propose: the smallest limit among the members.
     pub(super) vote_limit: u64,
     /// The last decree that has passed (is committed) and was handed to the application.
@@ -135,6 +137,11 @@ impl Context {
     /// Whether this replica counts for no majority, because its application has no state.
     pub(super) const fn waits_for_state(&self) -> bool {
         self.lacks_state && !self.counts_without_state
+    }
+
+    /// Whether the application can answer clients.
+    pub(super) const fn has_usable_state(&self) -> bool {
+        !self.lacks_state && !self.is_refuted
     }
 
     pub(super) fn is_member(&self) -> bool {

@@ -122,6 +122,7 @@ impl Engine {
                 voting_peers: 0,
                 lacks_state,
                 counts_without_state: false,
+                is_refuted: false,
                 passed: disk.executed,
                 executed: disk.executed,
                 log: LogBook::new(disk.logs, log_limit),

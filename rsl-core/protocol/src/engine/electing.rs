@@ -143,6 +143,14 @@ impl Engine {
         self.deactivate();
     }
 
+    pub(super) fn on_refuted(&mut self, is_refuted: bool) {
+        self.cx.is_refuted = is_refuted;
+        // Even a replica that initializes may be about to stand for election.
+        if is_refuted && !matches!(self.cx.role, Role::Inactive | Role::Secondary) && self.cx.is_member() {
+            self.initialize();
+        }
+    }
+
     fn end_loss(&mut self, reason: RareBranch) {
         reason.reached();
         if let Some(prepare) = self.admission.promise_to_restore(&self.cx, &mut self.out, &self.acceptor) {
@@ -189,7 +197,7 @@ impl Engine {
             }
             // Without a state a save waits for ever, and there is no execution for it to stop.
             let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
-            let is_able = self.cx.votes && !self.cx.waits_for_state() && !is_saving;
+            let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
             let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
             if is_able && !yields && !is_led && self.lease.bound_until(&self.cx).is_none() {
                 self.checkpoints.cancel_automatic_save();

@@ -421,6 +421,7 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
 fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
     let is_heard =
         subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay);
-    let follows = cx.role == Role::Secondary && is_heard && !subscription.is_closed() && !cx.lacks_state;
+    let follows =
+        cx.role == Role::Secondary && is_heard && !subscription.is_closed() && cx.has_usable_state();
     fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
 }

@@ -133,7 +133,7 @@ impl Handover {
     /// Asks for leadership if this secondary is preferred, has followed for long enough, and could serve at once.
     fn ask_if_preferred(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) {
         let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
-        if cx.now < asks_at || cx.passed.0 - cx.executed.0 > 1 || checkpoints.is_saving() {
+        if cx.now < asks_at || cx.is_refuted || cx.passed.0 - cx.executed.0 > 1 || checkpoints.is_saving() {
             return;
         }
         if cx.settings.prefers_to_lead {

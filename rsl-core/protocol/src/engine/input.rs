@@ -12,7 +12,7 @@ use super::recovered::CheckpointInfo;
 use super::{Founding, ReadToken, Write};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
-use crate::wire::{Message, PrimaryCookie, StatusResponse};
+use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
 
 /// The number of a connection. The driver never uses a number twice in one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -161,6 +161,12 @@ pub enum Event {
     OtherSet,
     /// This replica waits for a command to be skipped. So it votes without a state, and may lead if the driver says so [V7-52].
     CountsWithoutState,
+    /// Whether the application's state contradicts the log. Its log is right, so this replica still votes, but it does not lead [V7-58].
+    Refuted(bool),
+    /// What this replica offers to others in place of its newest checkpoint, which an earlier build may be unable to load [V7-63].
+    Offers(Option<LogRange>),
+    /// Whether a primary saves its checkpoints itself, because the others have none that it can use [V7-63].
+    SavesItself(bool),
 }
 
 /// What the application or the host requests.

@@ -236,7 +236,7 @@ pub(super) fn on_join_request(
 fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, to: MemberId) -> Join {
     let decree = Decree(cx.configuration.initial_decree.0.wrapping_sub(1));
     let header = Header::new(cx.version, cx.settings.member, decree, cx.configuration.number, Ballot::EMPTY);
-    Join { header, learn_port: cx.settings.learn_port, log: checkpoints.log_range(cx) }
+    Join { header, learn_port: cx.settings.learn_port, log: checkpoints.offered_to_newcomer(cx) }
         .with_known_run(admission.run_of(to))
 }
 

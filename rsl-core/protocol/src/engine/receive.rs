@@ -322,7 +322,7 @@ impl Engine {
                     .as_millis(),
             )
             .unwrap_or(i64::MAX),
-            log: self.checkpoints.log_range(&self.cx),
+            log: self.checkpoints.offered(&self.cx),
             max_ballot: state.promised,
             state: self.cx.role as u32,
         }
@@ -404,7 +404,7 @@ impl Engine {
             wants_to_save,
             payload: self.acceptor.payload(),
             period: Some(self.cx.heartbeat_period()),
-            executed: (!self.cx.lacks_state && !self.checkpoints.stops_execution())
+            executed: (self.cx.has_usable_state() && !self.checkpoints.stops_execution())
                 .then_some(self.cx.executed),
         };
         self.out.send(

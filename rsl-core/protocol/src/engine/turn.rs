@@ -141,6 +141,8 @@ impl Engine {
             Event::FastFailoverOff => self.cx.settings.fast_failover = false,
             Event::HeartbeatInterval(interval) => self.cx.settings.heartbeat_interval = interval,
             Event::AwaitsIdentity(yes) => self.proposer.await_identity(yes.then_some(self.cx.now)),
+            Event::Offers(offered) => self.checkpoints.offer(offered),
+            Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.
@@ -152,6 +154,7 @@ impl Engine {
             Event::OtherSet => self.admission.on_other_set(&self.cx),
             Event::CountsWithoutState => self.cx.counts_without_state = true,
             Event::Differs => self.on_differs(),
+            Event::Refuted(yes) => self.on_refuted(yes),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
                 // The vote after the state to save may be durable by this append. Save before the next proposal puts

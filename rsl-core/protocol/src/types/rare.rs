@@ -113,8 +113,12 @@ branches! {
     VersionRaised,
     /// A replica stops, because it differs from a majority.
     StoppedForDifference,
-    /// A replica stops, because the log has another digest.
+    /// A replica stops serving, because the log has another digest.
     Refuted,
+    /// A newer build waits, because an older one has another digest.
+    Disputed,
+    /// A replica takes the state of the member that an operator has chosen.
+    StateChosen,
     /// A repair ends with the state of another member.
     StateTaken,
     /// The members agree to skip a command.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
-use super::parcel::{Field, bodies};
+use super::parcel::{Body as _, Field, bodies};
 use super::{DecodeError, EncodeError, Obstacle, ServiceReport};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 
@@ -77,6 +77,8 @@ pub enum Request {
     Check,
     /// Gives up the state of the application, and copies that of this member.
     TakeState(MemberId),
+    /// Makes this member's state the right one for a few seconds. The tool repeats it until the others have that state.
+    ChooseState,
     /// Has the primary set the time of the set to that of a majority of the clocks.
     ResetTime,
     /// Changes the wanted members, at any member. It is answered with [`Wanted`] when the wish is recorded or fulfilled. After a
@@ -373,6 +375,7 @@ impl Request {
             Request::Check => frame(11, |_| Ok(())),
             Request::TakeState(id) => frame(12, |out| put_member_id(*id, LAYOUT, out)),
             Request::ResetTime => frame(13, |_| Ok(())),
+            Request::ChooseState => frame(21, |_| Ok(())),
             Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(9, |out| {
                 out.put_u64_le(at_least.0);
                 out.put_u32_le(*pause_ms);
@@ -407,6 +410,7 @@ impl Request {
             11 => Request::Check,
             12 => Request::TakeState(reader.member_id(LAYOUT)?),
             13 => Request::ResetTime,
+            21 => Request::ChooseState,
             7 | 9 => {
                 let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
                 if bytes.len() > HEAD + 1 + at_least.map_or(0, |_| size_of::<u64>()) {
@@ -497,24 +501,32 @@ impl Findings {
         self.requests.put(out);
         put_text(&self.differences, out);
         [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
-        self.service.put(out);
+        out.put_u8(self.service.is_some().into());
+        self.service.iter().for_each(|report| report.put_without("state", out));
         [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
         put_text(&self.release, out);
+        self.service.iter().filter(|report| report.state.is_some()).for_each(|report| report.state.put(out));
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
-        Ok(Findings {
+        let mut findings = Findings {
             requests: Field::read(reader)?,
             differences: text(reader)?,
             has_digest: Field::read(reader)?,
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
-            service: Field::read(reader)?,
+            service: (reader.u8("presence of a report")? != 0)
+                .then(|| ServiceReport::read_without("state", reader))
+                .transpose()?,
             // The answer of 1.0.0 ends here.
             knows_position: Field::read(reader).unwrap_or_default(),
             is_time_ahead: Field::read(reader).unwrap_or_default(),
             release: text(reader).unwrap_or_default(),
-        })
+        };
+        if let Some(report) = &mut findings.service {
+            report.state = Field::read(reader)?;
+        }
+        Ok(findings)
     }
 }
 

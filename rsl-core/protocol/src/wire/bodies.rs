@@ -169,8 +169,34 @@ bodies! {
         pub reproduced: Option<Decree>,
         /// It wants a digest after this decree: that of its newest checkpoint, or of a digest that it has left out.
         pub wants_digest_after: Option<Decree>,
-        /// Why the last one that it has saved has failed its proof.
+        /// Why its last checkpoint has failed: in the application's `save`, or in the proof.
         pub failed_proof: Option<Bytes>,
+        /// What it knows about its state. Releases before 1.2.0 do not send it.
+        pub state: Option<StateReport>,
+    }
+
+    /// The part of a [`ServiceReport`] about the state. It stands inside that body, so it cannot grow [V7-58].
+    pub struct StateReport {
+        /// The version of the set in its state.
+        pub set_version: u32,
+        /// The newest version that has applied commands to its state since that has matched a digest in the log.
+        pub applied_by: u32,
+        /// The oldest version that computes the digest as this build does.
+        pub digest_since: u32,
+        /// The way in which a state helper of the library computes the digest, or 0.
+        pub digest_scheme: u32,
+        /// It has a state, and nothing has been found wrong with it.
+        pub is_sound: bool,
+        /// An operator has said that its state is the right one.
+        pub is_chosen: bool,
+        /// Its log says that the commands up to this decree need no check for unknown fields [V7-53].
+        pub readable_through: Decree,
+        /// The last decree in its log when its process started.
+        pub started_after: Decree,
+        /// Between members, these replace the report's own fields if the scheme is not 0.
+        pub digests: Vec<(Decree, u64)>,
+        /// See `digests`.
+        pub reproduced: Option<Decree>,
     }
 
     /// The result of a member's check of the receiver: why it refuses the receiver, and what it remembers of its directory [V7-27].
@@ -194,5 +220,17 @@ bodies! {
         pub held_in_this_run: Option<Decree>,
         /// With the refusal of another set: the sender's identity is provisional, and its history continues the receiver's [V7-48].
         pub continues_history: Option<bool>,
+    }
+}
+
+impl ServiceReport {
+    /// Hides digests from release 1.1.0, which would compare them with its own whatever their scheme. A second call brings them back.
+    #[must_use]
+    pub fn with_digests_moved(mut self) -> ServiceReport {
+        if let Some(state) = self.state.as_mut().filter(|state| state.digest_scheme != 0) {
+            std::mem::swap(&mut self.digests, &mut state.digests);
+            std::mem::swap(&mut self.reproduced, &mut state.reproduced);
+        }
+        self
     }
 }

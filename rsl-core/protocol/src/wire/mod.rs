@@ -48,7 +48,7 @@ pub use announcement::{Announcement, LaneAddress, Standing};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{
     BatchId, Echo, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport,
-    Summary, WishOffer,
+    StateReport, Summary, WishOffer,
 };
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
 pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};

@@ -113,9 +113,34 @@ macro_rules! bodies {
                 Ok($name { $($field: <$type>::read(from)?,)* })
             }
         }
+
+        impl $crate::wire::parcel::Body for $name {
+            fn put_without(&self, left_out: &str, out: &mut bytes::BytesMut) {
+                $(if stringify!($field) != left_out {
+                    $crate::wire::parcel::Field::put(&self.$field, out);
+                })*
+            }
+
+            fn read_without(
+                left_out: &str,
+                from: &mut $crate::wire::codec::Reader<'_>,
+            ) -> Result<Self, $crate::wire::DecodeError> {
+                let mut body = $name::default();
+                $(if stringify!($field) != left_out {
+                    body.$field = $crate::wire::parcel::Field::read(from)?;
+                })*
+                Ok(body)
+            }
+        }
     )*};
 }
 pub(super) use bodies;
+
+/// A body in the middle of a message. A field that it has gained must travel elsewhere, because earlier releases read on after the others.
+pub(super) trait Body: Sized {
+    fn put_without(&self, left_out: &str, out: &mut BytesMut);
+    fn read_without(left_out: &str, from: &mut Reader<'_>) -> Result<Self, DecodeError>;
+}
 
 /// Types that travel as 8 bytes, with their conversions to and from `u64`.
 macro_rules! numbers {

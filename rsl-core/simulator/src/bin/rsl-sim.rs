@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Outcome, Profile, shrink, simulate};
 
-const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging] [--json] [--keep-going]
+const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases] [--json] [--keep-going]
                [--jobs N] [--no-shrink] [--reach-all]
-       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging] [--log full]
+       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
@@ -86,6 +86,7 @@ fn parse() -> Option<Options> {
                     "minority" => Profile::Minority,
                     "swarm" => Profile::Swarm,
                     "belonging" => Profile::Belonging,
+                    "releases" => Profile::Releases,
                     _ => return None,
                 };
             }
@@ -111,6 +112,7 @@ const fn name(profile: Profile) -> &'static str {
         Profile::Minority => "minority",
         Profile::Swarm => "swarm",
         Profile::Belonging => "belonging",
+        Profile::Releases => "releases",
     }
 }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rsl_core_node::replicated::Objects;
 
-use super::{Fault, Plan};
+use super::{Fault, Plan, Profile};
 use crate::disk::{Crash, Loss};
 use crate::rng::Rng;
-use crate::service::Flaw;
+use crate::service::{DigestChange, Flaw};
 
 /// The features of the service. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,8 +33,7 @@ pub(crate) struct Service {
     pub(crate) has_digest: bool,
     pub(crate) has_versions: bool,
     pub(crate) stops_for_answers: bool,
-    /// Each version of the service computes its digest differently.
-    pub(crate) changes_digest: bool,
+    pub(crate) digest_change: Option<DigestChange>,
     /// Whether the objects of the service's factory may share data. That decides where a checkpoint is proved.
     pub(crate) objects: Objects,
     /// The node whose clock is wrong at times.
@@ -55,7 +54,7 @@ pub(crate) enum Incident {
     NeedlessRepair,
     /// An earlier release has written a time that is a year ahead.
     TimeAhead,
-    /// A build with a flaw is rolled out and back, again and again.
+    /// A new build, mostly with a flaw, is rolled out and back, again and again.
     BadRelease(Flaw),
 }
 
@@ -109,15 +108,20 @@ impl Plan {
     }
 
     /// Adds the mistakes of a service on `Replicated`. Call it last, because an incident removes the faults that lose data.
-    pub(super) fn with_mistakes(mut self) -> Plan {
+    pub(super) fn with_mistakes(mut self, profile: Profile) -> Plan {
         let (rng, service) = (&mut Rng::new(self.seed, 30), &mut self.service);
+        let has_release = profile == Profile::Releases;
+        if has_release {
+            // A rollout takes several seconds for each member.
+            (service.is_replicated, self.safety) = (true, self.safety * rng.pick(&[1, 2, 4]));
+        }
         if !service.is_replicated && !service.stores_state {
             return self;
         }
         (service.has_digest, service.has_versions) = (rng.chance(600), rng.chance(500));
         service.stops_for_answers = rng.chance(300);
         let (node, is_timed) = (rng.index(self.initial), service.is_timed || service.stores_state);
-        if self.initial > 1 && !self.models.contains(&true) && rng.chance(300) {
+        if self.initial > 1 && !self.models.contains(&true) && !has_release && rng.chance(300) {
             let immune = rng.chance(300).then_some(node);
             let kinds = [
                 Incident::Poison { immune },
@@ -136,23 +140,32 @@ impl Plan {
             self.frail.clear();
         }
         let dice = &mut Rng::new(self.seed, 74);
-        (service.changes_digest, service.objects) =
-            (dice.chance(300), dice.pick(&[Objects::MayShare, Objects::Separate]));
+        service.digest_change =
+            dice.chance(300).then(|| dice.pick(&[DigestChange::OfService, DigestChange::OfHelper]));
+        service.objects = dice.pick(&[Objects::MayShare, Objects::Separate]);
         // A change of the members may leave a sole voter, whose wrong clock or build would be a majority.
         let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
-        if service.incident.is_none()
-            && !service.stores_state
-            && !self.models.contains(&true)
-            && dice.chance(400)
-        {
-            let mut flaw = dice.pick(&[Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays]);
-            if self.initial > 1 && keeps_members && dice.chance(400) {
+        if service.incident.is_none() && !self.models.contains(&true) && (has_release || dice.chance(500)) {
+            // Nothing proves what a store saves and loads, and a store replays little.
+            let in_memory =
+                [Flaw::Nothing, Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays];
+            let mut flaw = if service.stores_state { Flaw::Nothing } else { dice.pick(&in_memory) };
+            if self.initial > 1 && dice.chance(if service.stores_state { 600 } else { 300 }) {
+                flaw = Flaw::AppliesAtSeveral;
+                // The healing waits for the operator, who needs a set that can serve.
+                self.faults.retain(|(_, fault)| fault.is_mild());
+                self.frail.clear();
+            } else if self.initial > 1 && keeps_members && !service.stores_state && dice.chance(300) {
                 flaw = Flaw::Applies;
             }
             service.incident = Some(Incident::BadRelease(flaw));
-            // Only a digest shows a spoiled state, and no `Replicated` asks for a checkpoint during a replay.
-            service.has_digest |= flaw != Flaw::SavesWhatNobodyLoads;
-            (service.has_versions, service.changes_digest, service.saves_like_ported) = (false, false, false);
+            if flaw != Flaw::Nothing {
+                // Only a digest shows a spoiled state.
+                service.has_digest |= flaw != Flaw::SavesWhatNobodyLoads;
+                service.digest_change = None;
+            }
+            // No `Replicated` asks for a checkpoint during a replay.
+            (service.has_versions, service.saves_like_ported) = (false, false);
         }
         if self.initial > 1 && keeps_members && rng.chance(500) {
             service.bad_clock = Some(node);

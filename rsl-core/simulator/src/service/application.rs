@@ -56,18 +56,22 @@ impl Data {
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
         let is_spoiled = self.is_spoiled || build.has(Flaw::Saves);
         into.write_all(&[u8::from(self.has_strayed) | u8::from(is_spoiled) << 1])?;
+        into.write_all(&build.version.to_le_bytes())?;
         if build.has(Flaw::SavesWhatNobodyLoads) {
             return Ok(());
         }
         self.app.save(into)
     }
 
-    pub(super) fn load(from: &mut dyn Read) -> io::Result<Data> {
+    /// Each version saves the state in a shape of its own, which an older one misreads without an error.
+    pub(super) fn load(from: &mut dyn Read, version: u32) -> io::Result<Data> {
         let mut numbers = [[0; 8]; 4];
         from.read_exact(numbers.as_flattened_mut())?;
         let [time, alarm, rung, missing] = numbers.map(u64::from_le_bytes);
         let mut marks = [0];
         from.read_exact(&mut marks)?;
+        let mut shape = [0; 4];
+        from.read_exact(&mut shape)?;
         let app = App::load(from).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Data {
             app,
@@ -76,9 +80,13 @@ impl Data {
             rung,
             missing,
             has_strayed: marks[0] & 1 != 0,
-            is_spoiled: marks[0] & 2 != 0,
+            is_spoiled: marks[0] & 2 != 0 || u32::from_le_bytes(shape) > version,
         })
     }
+}
+
+pub(super) const fn is_of_spoiled_state(digest: u64) -> bool {
+    digest & 1 == 1
 }
 
 /// The application in one process.
@@ -113,7 +121,8 @@ impl Application for Model {
     }
 
     fn traits(&mut self) -> Traits {
-        Traits { keeps_time: self.is_timed, has_digest: self.build.has_digest, version: self.build.version }
+        let Build { has_digest, version, .. } = self.build;
+        Traits { keeps_time: self.is_timed, has_digest, digest_scheme: self.build.digest_scheme(), version }
     }
 
     fn loaded(&mut self, version: u32) {
@@ -123,14 +132,10 @@ impl Application for Model {
     fn digest(&self) -> io::Result<u64> {
         let data = self.read()?;
         let has_strayed = data.has_strayed && !self.build.mended.is_at(Decree(data.app.last_seq));
-        let way = if self.build.changes_digest { self.build.version } else { 0 };
-        let rest = [has_strayed.into(), way.into(), data.is_spoiled.into(), 0];
-        Ok(checksum(
-            [data.app.digest(), data.numbers(), rest]
-                .map(|part| part.map(u64::to_le_bytes))
-                .as_flattened()
-                .as_flattened(),
-        ))
+        let rest =
+            [has_strayed.into(), self.build.digest_since().into(), self.build.digest_scheme().into(), 0];
+        let parts = [data.app.digest(), data.numbers(), rest].map(|part| part.map(u64::to_le_bytes));
+        Ok(checksum(parts.as_flattened().as_flattened()) << 1 | u64::from(data.is_spoiled))
     }
 
     fn apply(&mut self, batch: Batch<'_, Vec<u8>>) -> io::Result<()> {
@@ -144,7 +149,7 @@ impl Application for Model {
             let mut answer = data.execute(command, at, self.is_timed);
             data.is_spoiled |= self.build.flaw.is_some_and(|(flaw, past)| match flaw {
                 Flaw::Replays => at.decree <= past,
-                Flaw::Applies => at.decree > past && at.decree.0.is_multiple_of(16),
+                Flaw::Applies | Flaw::AppliesAtSeveral => at.decree > past && at.decree.0.is_multiple_of(16),
                 _ => false,
             });
             if command.starts_with(STRAY) && self.build.strays && !self.build.mended.is_done() {
@@ -176,7 +181,7 @@ impl Application for Model {
         self.store.iter().for_each(Store::begin_load);
         // Like a real store, this one destroys the old state before it knows that the new one is readable.
         self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
-        let mut whole = Data::load(from)?;
+        let mut whole = Data::load(from, self.build.version)?;
         whole.is_spoiled |= self.build.has(Flaw::Loads);
         self.commit(Data { app: whole.app.clone(), missing: 1, ..Data::default() }, Notes::default())?;
         self.commit(whole, Notes::default())

@@ -36,6 +36,11 @@ impl Audit {
         self.applied.contains_key(&(id.client, id.number))
     }
 
+    /// The version of the set after the newest decree that any member has executed.
+    pub(super) fn version(&self) -> u32 {
+        self.times.last_key_value().map_or(0, |(_, (_, version))| *version)
+    }
+
     pub(super) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         let Executed { outcomes, commands, time, .. } = executed;
         if executed.error.is_some() && outcomes.len() < vote.request_count() as usize {
@@ -116,7 +121,8 @@ impl Audit {
                 | Kind::Version(_)
                 | Kind::ResetTime
                 | Kind::Skip(_)
-                | Kind::Agreed(_),
+                | Kind::Digest(_)
+                | Kind::Readable(_),
                 Done::Alarm,
             ) => Ok(()),
             (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),

@@ -34,24 +34,35 @@ impl Mended {
     }
 }
 
-/// What a bad build gets wrong. All flaws but `SavesWhatNobodyLoads` spoil the state, which only the digest shows.
+/// What a new build gets wrong. All flaws but `Nothing` and `SavesWhatNobodyLoads` spoil the state, which only the digest shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
+    Nothing,
     Saves,
     SavesWhatNobodyLoads,
     Loads,
     /// The build misinterprets the commands from before its release.
     Replays,
-    /// The build applies some new commands wrongly. Only a sound majority can detect that, so only one member gets this build.
+    /// The build applies some new commands wrongly. Only one member gets this build, so a rollback is enough.
     Applies,
+    /// The same at any number of members. The operator may have to choose the right state.
+    AppliesAtSeveral,
+}
+
+/// Why each version computes the digest in its own way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DigestChange {
+    /// The service has changed it, and says so in its settings.
+    OfService,
+    /// The build has another release of a state helper.
+    OfHelper,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Build {
     /// The flaw, and the last decree before the release of the build.
     pub(crate) flaw: Option<(Flaw, Decree)>,
-    /// Each version computes the digest in its own way, and the service's settings declare that.
-    pub(crate) changes_digest: bool,
+    pub(crate) digest_change: Option<DigestChange>,
     pub(crate) objects: Objects,
     pub(crate) version: u32,
     pub(crate) has_digest: bool,
@@ -62,8 +73,8 @@ pub(crate) struct Build {
 
 impl Build {
     pub(crate) fn first(plan: &Plan, mended: &Mended) -> Build {
-        let Service { has_digest, changes_digest, objects, .. } = plan.service;
-        Build { has_digest, changes_digest, objects, mended: mended.clone(), ..Build::default() }
+        let Service { has_digest, digest_change, objects, .. } = plan.service;
+        Build { has_digest, digest_change, objects, mended: mended.clone(), ..Build::default() }
     }
 
     pub(crate) fn newest(plan: &Plan) -> Build {
@@ -76,7 +87,15 @@ impl Build {
         Build { version, ..Build::first(plan, &Mended::default()) }
     }
 
-    pub(super) fn has(&self, flaw: Flaw) -> bool {
+    pub(crate) fn digest_since(&self) -> u32 {
+        if self.digest_change == Some(DigestChange::OfService) { self.version } else { 0 }
+    }
+
+    pub(super) fn digest_scheme(&self) -> u32 {
+        if self.digest_change == Some(DigestChange::OfHelper) { self.version } else { 0 }
+    }
+
+    pub(crate) fn has(&self, flaw: Flaw) -> bool {
         self.flaw.is_some_and(|(own, _)| own == flaw)
     }
 

@@ -23,7 +23,7 @@ use rsl_core_protocol::wire::{Vote, checksum};
 use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
-pub(crate) use build::{Build, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
+pub(crate) use build::{Build, DigestChange, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
 pub(crate) use population::{Population, Submission, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
 
@@ -230,6 +230,10 @@ impl Service {
         self.core.state().application().data.has_strayed
     }
 
+    pub(crate) fn set_version(&self) -> u32 {
+        self.core.version()
+    }
+
     pub(crate) fn is_spoiled(&self) -> bool {
         self.core.state().application().data.is_spoiled
     }
@@ -242,13 +246,21 @@ impl Service {
     }
 }
 
-/// The digest of the service that has saved these bytes. `None` if the bytes are damaged, or the state is spoiled.
-pub(crate) fn digest_of_saved(from: &mut dyn Read) -> Option<[u64; 4]> {
+/// The digest of the service that has saved these bytes. `None` if the bytes are damaged, or the state is spoiled
+/// and must not be.
+pub(crate) fn digest_of_saved(from: &mut dyn Read, may_be_spoiled: bool) -> Option<[u64; 4]> {
     let (rules, clients, time) = load_head(from).ok()?;
-    Some(digest(&Data::load(from).ok().filter(|data| !data.is_spoiled)?, time, &rules, &clients))
+    Some(digest(
+        &Data::load(from, u32::MAX).ok().filter(|data| may_be_spoiled || !data.is_spoiled)?,
+        time,
+        &rules,
+        &clients,
+    ))
 }
 
 fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {
+    // A new set raises its version at once, so it differs from the cut that it began with. The audit checks the version at every decree.
+    let rules = &Rules { version: 0, ..rules.clone() };
     let mut digest = data.app.digest();
     if data.numbers() != [0; 4]
         || time != Time::default()

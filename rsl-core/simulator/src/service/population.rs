@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Admission, Done, Failure, KEY_COST, Kind, Next, Position, Request, RequestId, Retries, Time, TooEarly,
+    Admission, Basis, DigestRecord, Done, Failure, KEY_COST, Kind, Next, Position, Request, RequestId,
+    Retries, Time, TooEarly,
 };
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
 
+use super::application::is_of_spoiled_state;
 use super::audit::{Audit, Check, fingerprint};
 use super::build::needs;
 use super::{Executed, POISON, STRAY, Service, without_version};
@@ -34,7 +36,12 @@ const MAX_AHEAD: u64 = 60_000_000;
 /// Whether the library has made this request by itself.
 pub(crate) fn is_of_library(request: &[u8]) -> bool {
     Request::parse(request).is_ok_and(|request| match request.kind {
-        Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime | Kind::Skip(_) | Kind::Agreed(_) => true,
+        Kind::Check { .. }
+        | Kind::Version(_)
+        | Kind::ResetTime
+        | Kind::Skip(_)
+        | Kind::Digest(_)
+        | Kind::Readable(_) => true,
         kind => kind == Kind::Checkpoint && request.command.is_empty(),
     })
 }
@@ -95,6 +102,8 @@ pub(crate) struct Population {
     pub(crate) planted: BTreeSet<Position>,
     /// The decrees whose agreed digests are in the log, each with the decree of the entry that holds the digest.
     pub(crate) agreed: BTreeMap<Decree, Decree>,
+    /// The records of a spoiled state that decide, in the order of the log.
+    pub(crate) spoiled: Vec<DigestRecord>,
     forwarded: Vec<Forwarded>,
     /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
     by_token: BTreeMap<u64, usize>,
@@ -117,6 +126,7 @@ impl Population {
             wrong_clock: Default::default(),
             planted: BTreeSet::new(),
             agreed: BTreeMap::new(),
+            spoiled: Vec::new(),
             forwarded: Vec::new(),
             by_token: BTreeMap::new(),
             by_request: BTreeMap::new(),
@@ -270,6 +280,10 @@ impl Population {
         self.attempt(self.by_token[&failed], token, payload)
     }
 
+    pub(crate) fn set_version(&self) -> u32 {
+        self.audit.version()
+    }
+
     /// Checks the execution of a vote. Call it for every execution at every member, replays included.
     pub(crate) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         self.audit.executed(vote, executed)?;
@@ -277,8 +291,12 @@ impl Population {
             if [POISON, STRAY].iter().any(|start| payload_of(request).starts_with(*start)) {
                 self.planted.insert(Position { decree: vote.decree(), index });
             }
-            if let Ok(Request { kind: Kind::Agreed(agreed), .. }) = Request::parse(request) {
-                self.agreed.entry(agreed.decree).or_insert(vote.decree());
+            if let Ok(Request { kind: Kind::Digest(record), .. }) = Request::parse(request)
+                && !matches!(record.basis, Basis::OlderBuild(_))
+                && !self.agreed.contains_key(&record.decree)
+            {
+                self.agreed.insert(record.decree, vote.decree());
+                self.spoiled.extend(is_of_spoiled_state(record.digest).then_some(record));
             }
             self.repeats_executed += u64::from(matches!(done, Done::Repeated(_)));
             if let Done::Applied(_) = done

@@ -76,7 +76,7 @@ fn members_agree_through_repeats_copies_and_restarts() {
             }
             if copies {
                 let bytes = saved(&leader);
-                assert_eq!(digest_of_saved(&mut &bytes[..]), Some(leader.digest()));
+                assert_eq!(digest_of_saved(&mut &bytes[..], false), Some(leader.digest()));
                 store.wipe();
                 other = new(&store);
                 other.load(Some((&mut &bytes[..], Decree(decree))), None, now).unwrap();

@@ -31,7 +31,10 @@ impl Audit {
         if !(is_repeated
             && matches!(
                 request,
-                Request::Checkpoint(_) | Request::CopyCheckpoint(_) | Request::Wish { is_repeated: true, .. }
+                Request::Checkpoint(_)
+                    | Request::CopyCheckpoint(_)
+                    | Request::ChooseState
+                    | Request::Wish { is_repeated: true, .. }
             ))
         {
             tracing::info!("administration accepted: {line}");
@@ -63,6 +66,7 @@ fn line(sender: &Requester, request: &Request) -> String {
         Request::Backup | Request::Copy { .. } => "take a backup".to_owned(),
         Request::Check => "check the states of the members".to_owned(),
         Request::TakeState(id) => format!("take the state of member {id:?}"),
+        Request::ChooseState => "make this member's state the right one".to_owned(),
         Request::ResetTime => "reset the time".to_owned(),
         other => format!("do {other:?}"),
     };

@@ -149,6 +149,7 @@ impl Administration {
             Request::Check | Request::ResetTime if !self.replica.is_primary() => Answer::NotPrimary,
             Request::Check => self.order(Order::Check),
             Request::ResetTime => self.order(Order::ResetTime),
+            Request::ChooseState => self.order(Order::ChooseState),
             Request::TakeState(source) => self.order(Order::TakeState(*source)),
             Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
                 return self.send_state(request, (Recipient::Backup, None), into);

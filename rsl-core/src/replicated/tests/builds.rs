@@ -177,23 +177,6 @@ async fn a_build_that_reads_the_past_differently_stops_at_its_first_start() {
     }
 }
 
-/// Both newer members have nothing to replay, so only new commands show their mistake [V7-58].
-#[tokio::test(flavor = "multi_thread")]
-async fn two_newer_members_do_not_outvote_an_older_one() {
-    let (place, members, mut set) = (Place::new(), members(3), Vec::new());
-    for (id, build) in [("1", Build::First), ("2", Build::CountsTwice), ("3", Build::CountsTwice)] {
-        set.push(
-            Replicated::start(Settings::new(&place.0, id, &members).unwrap(), move || Total(0, build))
-                .await
-                .unwrap(),
-        );
-    }
-    set[0].write_anywhere(&5, TEST_TIMEOUT).await.unwrap();
-    until(|| set[1..].iter().any(|member| refusal(member).is_some())).await;
-    assert_eq!((refusal(&set[0]), set[0].read_local(|total| total.0)), (None, 5));
-    set.iter().for_each(|member| member.replica().unload());
-}
-
 /// The old build is killed as soon as its checkpoint is there [V7-58].
 #[tokio::test(flavor = "multi_thread")]
 async fn the_digest_that_checks_a_checkpoint_is_in_the_log_before_it() {

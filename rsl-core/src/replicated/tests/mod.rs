@@ -14,6 +14,7 @@ mod once;
 mod time;
 mod timeouts;
 mod tls;
+mod verdicts;
 mod versions;
 mod web;
 
@@ -384,8 +385,7 @@ async fn a_troubled_application_hangs_no_call() {
     let directory = crate::net::tls::fixture::Place::new();
     let settings = Settings::new(&directory.0, "1", &members(1)).unwrap();
     let has_failed = Arc::new(AtomicBool::new(false));
-    let for_application = Arc::clone(&has_failed);
-    let create = move || Troubled(Arc::clone(&for_application));
+    let create = move || Troubled(Arc::clone(&has_failed));
     let only =
         [Replicated::start(settings.setup(|setup| setup.prove_checkpoints(false)), create).await.unwrap()];
     leader(&only).await;
@@ -394,14 +394,14 @@ async fn a_troubled_application_hangs_no_call() {
     assert_eq!(only.write_once(id, &"x".to_owned()).await.unwrap(), OneWay("answer"));
     assert!(matches!(only.write_once(id, &"x".to_owned()).await, Err(WriteError::AnswerLost)));
 
-    let panic = async {
-        while !has_failed.load(Ordering::Relaxed) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        only.write(&"panic".to_owned()).await
-    };
-    let (checkpoint, written, reason) = tokio::join!(only.checkpoint(), panic, only.ended());
-    assert!(matches!(checkpoint, Err(WriteError::Stopped)), "{checkpoint:?}");
+    let checkpoint = only.checkpoint().await;
+    assert!(
+        matches!(&checkpoint, Err(WriteError::Unproven(why)) if why.contains("as told")),
+        "{checkpoint:?}"
+    );
+    let panic = "panic".to_owned();
+    let (written, reason) = tokio::join!(only.write(&panic), only.ended());
+    assert!(matches!(only.checkpoint().await, Err(WriteError::Stopped)));
     assert!(matches!(written, Err(WriteError::Unknown(_))), "{written:?}");
     assert!(matches!(reason, Some(crate::replica::StopReason::Panicked(_))), "{reason:?}");
     assert_eq!(only.read(|_| ()).await, Err(ReadError::Stopped));

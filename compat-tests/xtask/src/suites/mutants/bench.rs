@@ -102,6 +102,7 @@ impl Bench {
             Catcher::Simulator => self.simulate(seeds, "ci"),
             Catcher::Swarm => self.simulate(seeds * SWARM_FACTOR, "swarm"),
             Catcher::Belonging => self.simulate(seeds * SWARM_FACTOR, "belonging"),
+            Catcher::Releases => self.simulate(seeds, "releases"),
             Catcher::Tests => self.run_unit_tests(&PACKAGES, &[]),
             Catcher::Model => self.run_tests(&["--package", "rsl-core", "--test", "model_check"], &[]),
         }

@@ -21,6 +21,8 @@ pub(super) enum Catcher {
     Swarm,
     /// The same in the profile `belonging`.
     Belonging,
+    /// The same in the profile `releases`.
+    Releases,
     /// A unit test.
     Tests,
     /// The model check.
@@ -29,8 +31,14 @@ pub(super) enum Catcher {
 
 impl Catcher {
     /// All of them.
-    pub(super) const ALL: [Catcher; 5] =
-        [Catcher::Simulator, Catcher::Swarm, Catcher::Belonging, Catcher::Tests, Catcher::Model];
+    pub(super) const ALL: [Catcher; 6] = [
+        Catcher::Simulator,
+        Catcher::Swarm,
+        Catcher::Belonging,
+        Catcher::Releases,
+        Catcher::Tests,
+        Catcher::Model,
+    ];
 }
 
 /// A seeded bug.
@@ -65,9 +73,12 @@ impl Mutant {
             "simulator" => Catcher::Simulator,
             "swarm" => Catcher::Swarm,
             "belonging" => Catcher::Belonging,
+            "releases" => Catcher::Releases,
             "tests" => Catcher::Tests,
             "model" => Catcher::Model,
-            other => bail!("{name}: caught by {other}? simulator, swarm, belonging, tests or model"),
+            other => {
+                bail!("{name}: caught by {other}? simulator, swarm, belonging, releases, tests or model")
+            }
         };
         let breaks = required("Breaks")?.to_owned();
         let test = header("Test").map(str::to_owned);

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use crate::engine::Limits;
 use crate::format::Subject;
-use crate::shared::{AgreedDigest, Comparison, compare, samples_differ};
+use crate::shared::{Basis, Comparison, Verdict, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// How long a difference waits for a majority on either side, before it is reported as undecided.
 pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that differs is not reported once it has been silent for this long. Members repeat their checksums more often.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
+
+const CHOOSE_STATE: &str =
+    "To give all members the state of the one that is right, run `rsl choose-state MEMBER ID` with its id";
 
 /// The first and the last of some decrees.
 pub(crate) type Decrees = (Decree, Decree);
@@ -37,8 +40,8 @@ pub(crate) enum Difference {
     Undecided(MemberId, Decrees),
     /// A majority agrees on something other than this replica has.
     Own(Decrees),
-    /// The state lacks a digest that the log has recorded. Each start checks that again, so a fixed build needs no repair.
-    Refuted(AgreedDigest),
+    /// The state contradicts a digest in the log. A build that changes the digest on purpose needs `next_version`.
+    Verdict { verdict: Verdict, next_version: u32 },
 }
 
 /// A difference as the operator is told of it.
@@ -69,15 +72,7 @@ impl fmt::Display for Finding {
             Difference::Theirs(_, decrees) | Difference::Undecided(_, decrees) | Difference::Own(decrees) => {
                 decrees
             }
-            Difference::Refuted(AgreedDigest { decree, version, .. }) => {
-                return write!(
-                    f,
-                    "this replica has another state after decree {decree} than builds of version {version} have agreed on: it neither \
-                     serves nor votes, and keeps its files. If its build is new, start the earlier one. If the digest was meant to change, give \
-                     the service a higher version, and set digest_since_version to {} (see docs/RECOVERY.md#a-build-reads-the-history-differently)",
-                    version.saturating_add(1)
-                );
-            }
+            Difference::Verdict { verdict, next_version } => return write_verdict(f, verdict, next_version),
         };
         let place = match self.first {
             Some(first) => format!("first at position {first}"),
@@ -97,12 +92,40 @@ impl fmt::Display for Finding {
                 f,
                 "this replica has {what} than a majority, {place}: it neither serves nor votes, and keeps its files"
             ),
-            Difference::Own(_) | Difference::Refuted(_) => {
+            Difference::Own(_) | Difference::Verdict { .. } => {
                 write!(f, "this replica has {what} than a majority, {place}")
             }
         }?;
+        if self.subject == Subject::State && matches!(self.difference, Difference::Undecided(..)) {
+            write!(f, ". {CHOOSE_STATE}")?;
+        }
         write!(f, " (see {})", self.subject.section())
     }
+}
+
+fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: u32) -> fmt::Result {
+    let section = "see docs/RECOVERY.md#a-state-contradicts-the-log";
+    write!(f, "this replica has another state after decree {} than ", verdict.record.decree)?;
+    match verdict.record.basis {
+        Basis::Majority => write!(f, "the members have agreed on"),
+        Basis::Operator => write!(f, "the member that an operator has chosen"),
+        Basis::OlderBuild(version) => {
+            write!(
+                f,
+                "a member with version {version}, and the members have agreed on no digest that shows which is right"
+            )
+        }
+    }?;
+    let effect = if verdict.stops {
+        "it neither serves nor leads"
+    } else {
+        "it serves, but the upgrade must not continue"
+    };
+    write!(
+        f,
+        ": {effect}. If its build is new, start the earlier one. If the digest was meant to change, give the service version {next_version}, \
+         and set digest_since_version to {next_version}. {CHOOSE_STATE} ({section})"
+    )
 }
 
 #[derive(Debug, Default)]

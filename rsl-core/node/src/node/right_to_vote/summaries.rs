@@ -171,11 +171,6 @@ impl Summaries {
             if !findings.iter().any(|finding| finding.subject == subject) {
                 findings.insert(0, Finding::of(subject, Difference::Own(decrees)));
             }
-        } else if findings.iter().any(|finding| matches!(finding.difference, Difference::Refuted(_))) {
-            if !cx.state.differs.swap(true, Ordering::Relaxed) {
-                RareBranch::Refuted.reached();
-                cx.events.insert(0, Event::Differs);
-            }
         } else if let Some(cause) = findings.iter().find_map(cause) {
             RareBranch::StoppedForDifference.reached();
             identity.note_difference(Some(cause));

@@ -1,10 +1,12 @@
 //! Finds the members whose answers or state differ from this replica's [V7-49].
 //!
-//! This file compares only members with the same version of the application. The digests in the log check a newer version [V7-58].
+//! This file compares only members with the same version of the application. It reports different states, and only the log judges
+//! them [V7-58].
 
 use std::collections::BTreeMap;
 
 use super::Service;
+use super::recording::digest_kind;
 use crate::engine::Consensus;
 use crate::format::Subject;
 use crate::node::context::Context;
@@ -72,15 +74,16 @@ impl Comparison {
     fn first_of(&self, difference: Difference, applied: &Applied) -> Option<CommandPosition> {
         let span = match difference {
             Difference::Theirs(member, _) | Difference::Undecided(member, _) => self.span_of(member),
-            Difference::Own(_) | Difference::Refuted(_) => {
+            Difference::Own(_) | Difference::Verdict { .. } => {
                 self.spans.values().copied().min_by_key(|(_, to)| *to)
             }
         };
         applied.trail.only(span?)
     }
 
-    /// The most serious difference in the newest digests that this replica has in common with each other member.
-    fn judge_states(
+    /// The most serious difference in the newest digests that this replica has in common with each other member. If a majority has another
+    /// digest than this replica, the log is about to say so.
+    fn compare_states(
         &mut self,
         now: Instant,
         (own, digests): (MemberId, &[(Decree, u64)]),
@@ -108,7 +111,7 @@ impl Comparison {
                 if member == own { Some(mine) } else { digest_at(&reports.get(&member)?.digests, at) }
             };
             if members.has_majority(|member| digest_of(member) == Some(theirs)) {
-                return Some(Difference::Own(decrees));
+                return None;
             } else if members.has_majority(|member| digest_of(member) == Some(mine)) {
                 found.push(Difference::Theirs(member, decrees));
             } else if now.since(since) >= MAJORITY_TIMEOUT {
@@ -126,10 +129,12 @@ impl Service {
         let Some(traits) = shared.traits.get().filter(|_| !cx.state.progress.lacks_state()) else {
             return Vec::new();
         };
-        let (own, members, comparison) = (cx.settings.engine.member, &cx.members, &mut self.comparison);
+        let (own, members) = (cx.settings.engine.member, &cx.members);
         let reports = self.heard.iter().map(|(member, heard)| (*member, &heard.report));
-        let reports: Reports<'_> = reports.filter(|(_, report)| report.version == traits.version).collect();
-        let skips = shared.repairs.lock().skips.clone();
+        let mut reports: Reports<'_> =
+            reports.filter(|(_, report)| report.version == traits.version).collect();
+        let (skips, verdict) = (shared.repairs.lock().skips.clone(), self.verdict_finding(cx));
+        let comparison = &mut self.comparison;
         let applied = &mut *shared.applied.lock();
 
         comparison.compare_answers(now, applied, members, &reports);
@@ -141,18 +146,15 @@ impl Service {
         // A member that was away may have applied a command that the others have skipped since [V7-52].
         let unskipped =
             skips.iter().find(|skip| skip.decree <= applied.decree && !applied.rules.skipped.contains(skip));
-        let refuted = applied.agreement.refuted.map(Difference::Refuted);
-        let of_state =
-            unskipped.map(|skip| Difference::Own((skip.decree, skip.decree))).or(refuted).or_else(|| {
-                comparison
-                    .judge_states(now, (own, applied.digests.make_contiguous()), members, &reports)
-                    // An unconfirmed member waits for the digest in the log instead: that stops it too, but a fixed build lifts that stop.
-                    .filter(|difference| !(self.is_unconfirmed && matches!(difference, Difference::Own(_))))
-            });
-        of_answers
-            .into_iter()
-            .chain(of_state.map(|difference| Finding::of(Subject::State, difference)))
-            .collect()
+        let unskipped =
+            unskipped.map(|skip| Finding::of(Subject::State, Difference::Own((skip.decree, skip.decree))));
+        reports.retain(|_, report| {
+            digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
+        });
+        let of_digests =
+            comparison.compare_states(now, (own, applied.digests.make_contiguous()), members, &reports);
+        let of_digests = of_digests.map(|difference| Finding::of(Subject::State, difference));
+        of_answers.into_iter().chain(unskipped.or(verdict).or(of_digests)).collect()
     }
 }
 
@@ -190,16 +192,16 @@ mod tests {
             report
         });
         let (reports, mut comparison) = ([(id(1), &all[1]), (id(2), &all[2])].into(), Comparison::default());
-        comparison.judge_states(Instant(0), (id(0), &all[0].digests), &members, &reports);
-        comparison.judge_states(Instant(0) + waited, (id(0), &all[0].digests), &members, &reports)
+        comparison.compare_states(Instant(0), (id(0), &all[0].digests), &members, &reports);
+        comparison.compare_states(Instant(0) + waited, (id(0), &all[0].digests), &members, &reports)
     }
 
     /// [V7-49]
     #[test]
-    fn only_a_majority_at_one_decree_decides_which_state_is_wrong() {
+    fn different_states_are_reported_and_never_stop_a_member() {
         let (second, at_once) = ((Decree(11), Decree(20)), Duration::ZERO);
         assert_eq!(judged([&[1, 2, 3], &[1, 2], &[0, 0, 3]], MAJORITY_TIMEOUT), None);
-        assert_eq!(judged([&[1, 8, 9], &[1, 2, 3], &[1, 2, 3]], at_once), Some(Difference::Own(second)));
+        assert_eq!(judged([&[1, 8, 9], &[1, 2, 3], &[1, 2, 3]], MAJORITY_TIMEOUT), None);
         assert_eq!(judged([&[1, 2], &[1, 2], &[1, 8]], at_once), Some(Difference::Theirs(id(2), second)));
         assert_eq!(judged([&[1, 8], &[1, 2], &[1]], at_once), None);
         assert_eq!(

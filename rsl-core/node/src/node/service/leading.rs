@@ -9,7 +9,7 @@ use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::replicated::{Kind, Time};
-use crate::shared::{AgreedDigest, Cookie, Grouping, MIN_DIGEST_PAUSE};
+use crate::shared::{Cookie, Grouping, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::Announcement;
 
@@ -19,7 +19,7 @@ const CHECK_PAUSE: Duration = Duration::from_secs(2);
 const ROUTINE_PAUSE: u32 = 100;
 /// The same while a restarted member waits for a digest. It exceeds the members' own pause, so that none of them leaves that digest out.
 const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
-/// The pause before a version or an agreed digest is submitted again. The request may have been lost.
+/// The pause before a version or a record is submitted again. The request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -29,9 +29,9 @@ pub(super) struct Leading {
     version_at: Instant,
     /// The decree of the agreed digest that all members have to reproduce before the version rises.
     to_reproduce: Option<Decree>,
-    /// The agreed digest that the log lacks. Then the digest that was submitted last, and when it may be submitted again.
-    unrecorded: Option<AgreedDigest>,
-    submitted: (AgreedDigest, Instant),
+    /// The record that the log lacks. Then the record that was submitted last, and when it may be submitted again.
+    unrecorded: Option<Kind>,
+    submitted: (Option<Kind>, Instant),
     /// The members need another digest, and the last one is long enough ago.
     is_check_due: bool,
     /// While a request for a digest is under way: the decree of the request before it. Its duration decides when the next one is due.
@@ -78,18 +78,19 @@ impl Service {
             others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
         // The oldest releases stop when they execute a request that has no command.
         let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
-        let unrecorded =
-            (are_all_able && cx.state.admission.is_open()).then(|| self.unrecorded_digest(cx)).flatten();
         let applied = shared.applied.lock();
+        let unrecorded =
+            (are_all_able && cx.state.admission.is_open()).then(|| self.due_record(cx, &applied)).flatten();
         let reports = || others(cx).filter_map(|member| self.report_of(member));
-        let to_reproduce = (are_all_known && lowest > applied.rules.version).then(|| {
-            self.leading
-                .to_reproduce
-                .unwrap_or(applied.agreement.newest.decree.max(applied.agreement.expected.decree))
-        });
-        let reproduced =
-            reports().filter_map(|report| report.reproduced).chain(shared.reproduced(&applied)).min();
+        let to_reproduce = (are_all_known && lowest > applied.rules.version)
+            .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
+        let reproduced = reports().filter_map(|report| report.reproduced).chain(applied.reproduced()).min();
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
+        // No further digest helps a member under a verdict, so the primary asks for none on its behalf.
+        let has_verdict = applied.agreement.verdict().is_some()
+            || reports().any(|report| {
+                report.reproduced.is_some() && report.state.as_ref().is_some_and(|state| !state.is_sound)
+            });
         let after = reports()
             .filter_map(|report| report.wants_digest_after)
             .chain(self.wanted_digest(cx, &applied))
@@ -99,9 +100,12 @@ impl Service {
         let can_check = traits.has_digest && are_all_able;
         leading.awaited_after = after.filter(|_| can_check);
         (leading.to_reproduce, leading.unrecorded) = (to_reproduce, unrecorded);
-        leading.higher_version = (to_reproduce.is_some() && is_reproduced).then_some(lowest);
+        leading.higher_version = (to_reproduce.is_some() && is_reproduced && !has_verdict).then_some(lowest);
         leading.checks_after.take_if(|before| *before != applied.ended_check);
-        let is_wanted = applied.is_unchecked || !is_reproduced || after.is_some() || leading.has_new_process;
+        let is_wanted = applied.is_unchecked
+            || !(is_reproduced || has_verdict)
+            || after.is_some()
+            || leading.has_new_process;
         let is_awaited = leading.has_new_process || self.is_unconfirmed;
         let is_rested = self.rest.has_lasted(if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE });
         leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
@@ -116,11 +120,11 @@ impl Service {
             (self.leading.higher_version, self.leading.version_at) = (None, now + REPEAT_PAUSE);
         }
         let (last, again_at) = self.leading.submitted;
-        if let Some(agreed) = self.leading.unrecorded.take()
-            && (agreed != last || now >= again_at)
-            && self.submit_own(cx, Kind::Agreed(agreed), None).is_ok()
+        if let Some(record) = self.leading.unrecorded.take()
+            && (Some(record) != last || now >= again_at)
+            && self.submit_own(cx, record, None).is_ok()
         {
-            self.leading.submitted = (agreed, now + REPEAT_PAUSE);
+            self.leading.submitted = (Some(record), now + REPEAT_PAUSE);
         }
         if !cx.state.admission.is_open() {
             // The requests of an ended term may be lost.

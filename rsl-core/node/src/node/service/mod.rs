@@ -3,7 +3,10 @@
 //! | file | job |
 //! |---|---|
 //! | this one | the reports: when they are sent, and which ones count |
-//! | `agreement` | the digests in the log, and what waits for them |
+//! | `recording` | which digest the primary records in the log |
+//! | `agreement` | what waits for a digest in the log |
+//! | `verdict` | a state that contradicts the log, and an operator's choice of the right one |
+//! | `rollout` | which checkpoints and states pass between different builds |
 //! | `comparison` | which members have other answers or another state |
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
 //! | `repairs` | an operator's orders: take another state, skip a command |
@@ -13,9 +16,12 @@
 mod agreement;
 mod comparison;
 mod leading;
+mod recording;
 mod repairs;
 mod rest;
+mod rollout;
 mod time;
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -27,7 +33,9 @@ use self::comparison::Comparison;
 use self::leading::Leading;
 use self::repairs::Repairing;
 use self::rest::Rest;
+use self::rollout::Rollout;
 use self::time::Skew;
+use self::verdict::Judging;
 use super::context::Context;
 use super::duties::{NO_SERVICE, Turn};
 use super::peers::Peers;
@@ -36,11 +44,11 @@ use super::{Action, Environment};
 use crate::engine::{ConnectionId, Consensus, Destination, Direction, Origin, StopReason};
 use crate::format::{MAX_SKIPS, Subject};
 use crate::replicated::Time;
-use crate::shared::{MAX_DIGESTS, Offset, SAMPLE_PARTS};
+use crate::shared::{Applied, MAX_DIGESTS, Offset, SAMPLE_PARTS};
 use crate::start::Started;
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
-use crate::wire::{Named, ServiceReport};
+use crate::wire::{Named, ServiceReport, StateReport};
 
 /// A report counts for this long.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
@@ -62,6 +70,8 @@ pub enum Order {
     ResetTime,
     /// This replica gives up its state, and copies that of another member.
     TakeState(MemberId),
+    /// This replica's state is the right one. The order lasts a few seconds, and has to be repeated until the others have that state.
+    ChooseState,
 }
 
 /// The service at one replica, for the metrics.
@@ -101,6 +111,8 @@ struct Sent {
     has_failed_proof: bool,
     /// The decree of the newest digest, and the one after which this member wants another. A checkpoint waits for these reports.
     digests: (Option<Decree>, Option<Decree>),
+    /// Whether the state was sound and chosen, and what it had reproduced while it was chosen. An operator waits for these reports.
+    verdict: (bool, Option<Decree>),
 }
 
 #[derive(Debug)]
@@ -125,6 +137,10 @@ pub(super) struct Service {
     rest: Rest,
     leading: Leading,
     repairing: Repairing,
+    judging: Judging,
+    rollout: Rollout,
+    /// The last decree that the start has replayed or found in the log.
+    started_after: Decree,
     skew: Skew,
 }
 
@@ -145,6 +161,9 @@ impl Service {
             rest: Rest::default(),
             leading: Leading::default(),
             repairing: Repairing::new(started),
+            judging: Judging::default(),
+            rollout: Rollout::default(),
+            started_after: started.recovered.accepted.decree(),
             skew: Skew::default(),
         }
     }
@@ -152,6 +171,10 @@ impl Service {
     /// The report of a member that is present.
     fn report_of(&self, member: MemberId) -> Option<&ServiceReport> {
         self.heard.get(&member).filter(|_| self.present.contains(&member)).map(|heard| &heard.report)
+    }
+
+    fn state_of(&self, member: MemberId) -> Option<&StateReport> {
+        self.report_of(member)?.state.as_ref()
     }
 
     /// Makes the next turn evaluate the reports again.
@@ -168,7 +191,18 @@ impl Service {
         (from, member, is_peer): (Origin, MemberId, bool),
         report: ServiceReport,
     ) {
-        let is_bounded = report.answers.len() <= MAX_CHECKSUMS
+        let mut report = report.with_digests_moved();
+        // Release 1.1.0 compares only with its own version, and offers whatever it saves.
+        let version = report.version;
+        let state = report.state.get_or_insert_with(|| StateReport {
+            set_version: version,
+            digest_since: version,
+            is_sound: true,
+            ..StateReport::default()
+        });
+        let readable_through = state.readable_through;
+        let is_bounded = state.digests.is_empty()
+            && report.answers.len() <= MAX_CHECKSUMS
             && report.trail.len() <= SAMPLE_PARTS + 2
             && report.digests.len() <= MAX_DIGESTS
             && report.skips.len() <= MAX_SKIPS
@@ -190,6 +224,8 @@ impl Service {
             if known.is_none() {
                 self.leading.note_new_process();
             }
+            // A member that catches up may reach an old command long before the record about it.
+            cx.state.service.note_readable(readable_through);
             self.heard.insert(member, Heard { at: now, report });
         }
     }
@@ -214,9 +250,11 @@ impl Service {
             self.watch_clocks(cx, peers, now);
             self.watch_releases(cx, peers);
             self.rest.update(&cx.state.service.applied.lock(), now);
+            self.watch_verdict(cx, now);
+            self.watch_rollout(cx);
             self.watch_confirmation(cx, peers, now);
             self.watch_versions(cx, peers);
-            self.note_failed_proofs(cx);
+            self.note_failed_saves(cx);
             restart = self.watch_repairs(cx, now, is_periodic);
             self.send_reports(cx, peers, now, is_periodic, actions);
         }
@@ -257,17 +295,20 @@ impl Service {
     ) {
         let header = peers.identity.header(&cx.core);
         for (member, connection) in mem::take(&mut self.askers) {
-            let answer = Named::ServiceAnswer(header, self.report(cx, peers, now, Some(member)));
+            let answer =
+                Named::ServiceAnswer(header, self.report(cx, peers, now, Some(member)).with_digests_moved());
             actions.push(Action::Send(Destination::Connection(connection), answer.into()));
         }
         let (applied, clock) = (cx.state.service.applied.lock(), self.clock);
         let decree = applied.answers.last();
         let digests = (applied.digests.back().map(|(at, _)| *at), self.wanted_digest(cx, &applied));
+        let state = self.state_report(cx, &applied);
+        let verdict = (state.is_sound, applied.reproduced().filter(|_| state.is_chosen));
         drop(applied);
         let is_urgent =
             self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
         let has_majority = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
-        let has_failed_proof = cx.state.service.failed_proof.lock().is_some();
+        let has_failed_proof = cx.state.service.failed_save.lock().is_some();
         for member in self.connected.clone() {
             let Some(incarnation) = peers.links.summarized_process(member) else { continue };
             let is_recent = |heard: &Heard| {
@@ -281,14 +322,24 @@ impl Service {
                     || (sent.has_majority, sent.has_failed_proof) != (has_majority, has_failed_proof);
                 let has_news =
                     is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT_INTERVAL;
-                (sent.incarnation, sent.digests) == (incarnation, digests) && !(is_periodic && has_news)
+                (sent.incarnation, sent.digests, sent.verdict) == (incarnation, digests, verdict)
+                    && !(is_periodic && has_news)
             };
             if !self.sent.get(&member).is_some_and(has_had_it) {
-                let mut report = self.report(cx, peers, now, Some(member));
+                let mut report = self.report(cx, peers, now, Some(member)).with_digests_moved();
                 report.wants_answer = wants_answer;
                 self.sent.insert(
                     member,
-                    Sent { incarnation, at: now, decree, clock, has_majority, has_failed_proof, digests },
+                    Sent {
+                        incarnation,
+                        at: now,
+                        decree,
+                        clock,
+                        has_majority,
+                        has_failed_proof,
+                        digests,
+                        verdict,
+                    },
                 );
                 actions.push(Action::Send(
                     Destination::Peer(member),
@@ -319,12 +370,12 @@ impl Service {
         report.waits_to_skip = self.awaited_skip(cx).map(|(position, _)| position);
         let (applied, stopped_for) =
             (shared.applied.lock(), peers.identity.differs().map(|(subject, _)| subject));
-        let is_sound = !cx.state.progress.lacks_state() && !cx.state.differs();
-        report.reproduced =
-            shared.reproduced(&applied).map(|decree| if is_sound { decree } else { Decree::ZERO });
-        report.wants_digest_after = self.wanted_digest(cx, &applied).filter(|_| is_sound);
+        let executes = !cx.state.progress.lacks_state() && !cx.state.differs();
+        report.reproduced = applied.reproduced().map(|decree| if executes { decree } else { Decree::ZERO });
+        report.wants_digest_after = self.wanted_digest(cx, &applied).filter(|_| executes);
+        let is_sound = report.state.insert(self.state_report(cx, &applied)).is_sound;
         let shortened = |why: &String| why.chars().take(MAX_REASON_CHARS).collect::<String>().into();
-        report.failed_proof = shared.failed_proof.lock().as_ref().map(shortened);
+        report.failed_proof = shared.failed_save.lock().as_ref().map(shortened);
         if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
         }
@@ -333,10 +384,27 @@ impl Service {
             let span = receiver.and_then(|member| self.comparison.span_of(member));
             report.trail = span.map(|span| applied.trail.sample(span)).unwrap_or_default();
         }
-        if stopped_for.is_none() && applied.agreement.refuted.is_none() {
+        if is_sound {
             report.digests.extend(&applied.digests);
         }
         report
+    }
+
+    fn state_report(&self, cx: &Context<impl Consensus>, applied: &Applied) -> StateReport {
+        let (agreement, kind) = (&applied.agreement, applied.agreement.kind.unwrap_or_default());
+        StateReport {
+            set_version: applied.rules.version,
+            applied_by: agreement.applied_by,
+            digest_since: kind.since,
+            digest_scheme: kind.scheme,
+            is_sound: !cx.state.progress.lacks_state()
+                && !cx.state.differs()
+                && agreement.verdict().is_none(),
+            is_chosen: agreement.is_chosen,
+            readable_through: cx.state.service.readable_through(),
+            started_after: self.started_after,
+            ..StateReport::default()
+        }
     }
 
     /// Carries out or begins an operator's order.
@@ -354,6 +422,7 @@ impl Service {
             Order::Check => self.demand_check(cx, peers),
             Order::ResetTime => self.reset_time(cx, now),
             Order::TakeState(source) => self.take_state(cx, peers, source),
+            Order::ChooseState => self.choose_state(cx, now),
         }?;
         // A turn follows at once.
         (self.has_news, cx.wants_links) = (true, true);
@@ -375,8 +444,10 @@ impl Service {
             peers.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();
         findings.knows_position = peers.summaries.findings.iter().any(|finding| finding.first.is_some());
         findings.is_time_ahead = self.is_time_ahead(cx, now);
-        findings.has_stopped = cx.state.differs();
-        findings.is_under_repair = shared.repairs.lock().pending.is_some();
+        findings.has_stopped = cx.state.differs() || cx.state.progress.is_refuted();
+        let to_save = shared.applied.lock().agreement.to_save;
+        findings.is_under_repair =
+            shared.repairs.lock().pending.is_some() || self.lacks_checkpoint(cx, to_save);
     }
 
     /// `None` unless the application is a `Replicated`.

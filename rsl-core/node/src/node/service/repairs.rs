@@ -74,7 +74,6 @@ impl Service {
     ) -> Result<(), String> {
         // A replica that starts after a stop for a difference enters no configuration, so it knows only the members in its state.
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
-        let pending = &mut cx.state.service.repairs.lock().pending;
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
         } else if peers.summaries.has_other_history() {
@@ -82,10 +81,19 @@ impl Service {
                 "it has executed other requests, and the state of another member does not repair its log (see {})",
                 Subject::Requests.section()
             ));
+        } else if !self.can_load_state_of(cx, source) {
+            return Err(format!(
+                "member {source} runs a newer build, whose state this member cannot load: upgrade it first"
+            ));
         }
-        tracing::warn!(%source, "an operator has this replica give up its state, and take that of another member");
-        (*pending, self.repairing.has_order) = (Some(Repair::TakeState(source)), true);
+        self.begin_taking_state(cx, source);
         Ok(())
+    }
+
+    pub(super) fn begin_taking_state(&mut self, cx: &Context<impl Consensus>, source: MemberId) {
+        tracing::warn!(%source, "an operator has this replica give up its state, and take that of another member");
+        cx.state.service.repairs.lock().pending = Some(Repair::TakeState(source));
+        self.repairing.has_order = true;
     }
 
     /// The command that this replica waits to skip, and the members that have not yet reported the same wait.
@@ -123,6 +131,11 @@ impl Service {
             ));
         }
         match cx.state.service.repairs.lock().pending {
+            _ if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) => Some(
+                "it needs the state of another member, and all that have one run a newer build: upgrade this member too, or roll one \
+                 of them back (see docs/SERVICES.md#upgrade-your-service)"
+                    .to_owned(),
+            ),
             Some(Repair::TakeState(source)) if cx.state.progress.lacks_state() => Some(format!(
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
@@ -134,9 +147,9 @@ impl Service {
         }
     }
 
-    /// Records the skips in a committed vote, before the application gets any decree of the same turn.
+    /// Reads the skips and records in a committed vote, before the application gets any decree of the same turn.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context<impl Consensus>, vote: &Vote) {
-        if cx.state.service.note_skips(vote) {
+        if cx.state.service.read_ahead(vote) {
             // The repairs file gets the skip before the log proves it committed, so no replay executes the command.
             self.store_repairs(cx);
             (self.has_news, cx.wants_links) = (true, true);
@@ -197,6 +210,19 @@ impl Service {
         (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
     }
 
+    /// A member that waits for the state of one member turns to another one that the operator has chosen since.
+    fn follow_choice(&self, cx: &Context<impl Consensus>) {
+        if let Some(Repair::TakeState(source)) = &mut cx.state.service.repairs.lock().pending
+            && cx.state.progress.lacks_state()
+            && let Some(chosen) = self
+                .present
+                .iter()
+                .find(|member| self.state_of(**member).is_some_and(|state| state.is_chosen))
+        {
+            *source = *chosen;
+        }
+    }
+
     /// Returns the reason if the replica has to restart.
     pub(super) fn watch_repairs(
         &mut self,
@@ -212,6 +238,7 @@ impl Service {
             cx.events.push(Event::Command(Command::Replicate(vec![request])));
         }
         let mut restarts = mem::take(&mut self.repairing.has_order);
+        self.follow_choice(cx);
         let (state, repairing) = (&cx.state, &mut self.repairing);
         let lacks_state = state.progress.lacks_state();
         // This replica's vote may be needed to commit the skip, or for the source of its copy to learn what is committed.

@@ -231,7 +231,7 @@ impl Wishes {
         notes.round += 1;
         let mut echo = note.echo.take().unwrap_or_default();
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
-        echo.has_state = !cx.state.progress.lacks_state();
+        echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
         note.is_ready = status.state_configuration == lists.number && is_ready;
         note.echo = Some(echo.clone());

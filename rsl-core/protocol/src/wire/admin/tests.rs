@@ -61,6 +61,7 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         Request::Check,
         Request::TakeState(id),
         Request::ResetTime,
+        Request::ChooseState,
         Request::Wanted,
         Request::Resume(9),
         Request::Wish { edit: Edit::Set(vec![node.clone()]), is_repeated: true },
@@ -92,7 +93,11 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
     }
     let findings = Answer::Findings(Box::new(Findings {
         requests: vec![(Decree(2), 3)],
-        service: Some(ServiceReport { digests: vec![(Decree(4), 5)], ..ServiceReport::default() }),
+        service: Some(ServiceReport {
+            digests: vec![(Decree(4), 5)],
+            state: Some(crate::wire::StateReport { set_version: 6, ..Default::default() }),
+            ..ServiceReport::default()
+        }),
         differences: "which".into(),
         has_stopped: true,
         ..Findings::default()

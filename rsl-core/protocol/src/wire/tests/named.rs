@@ -102,6 +102,19 @@ fn own_messages() -> Vec<(Named, Message)> {
         ..ServiceReport::default()
     };
     let reported = [1, 2, 1, 3, 4, 5, 1, 6, 7, 1, 8, 9, 10, 1, 11, 12, 1, 8, 9];
+    let state = crate::wire::StateReport {
+        set_version: 2,
+        applied_by: 3,
+        digest_since: 4,
+        digest_scheme: 5,
+        is_sound: true,
+        is_chosen: false,
+        readable_through: Decree(6),
+        started_after: Decree(7),
+        digests: vec![(Decree(8), 9)],
+        reproduced: None,
+    };
+    let stated = [2, 3, 4, 5, 1, 0, 6, 7, 1, 8, 9].map(u64::to_le_bytes);
     let mut all = vec![
         (Named::Busy(from), signal(b"RSLbusy ")),
         (Named::TakeOver(from), signal(b"RSLtake ")),
@@ -131,9 +144,16 @@ fn own_messages() -> Vec<(Named, Message)> {
         ),
         (
             Named::ServiceReport(sender(), report.clone()),
-            Message::Prepare(carrier(12, &reported, b"\0\0\0\0")),
+            Message::Prepare(carrier(12, &reported, b"\0\0\0\0\0")),
         ),
-        (Named::ServiceAnswer(sender(), report), Message::Prepare(carrier(13, &reported, b"\0\0\0\0"))),
+        (
+            Named::ServiceAnswer(sender(), ServiceReport { state: Some(state), ..report }),
+            Message::Prepare(carrier(
+                13,
+                &reported,
+                &[b"\0\0\0\0\x01", stated.as_flattened(), b"\0"].concat(),
+            )),
+        ),
         (
             Named::MemberNote(
                 sender(),

@@ -1,0 +1,191 @@
+//! What the primary records in the log about earlier decrees: a digest, or that the commands are readable [V7-58] [V7-53].
+
+use std::collections::BTreeSet;
+
+use super::Service;
+use crate::engine::Consensus;
+use crate::node::context::Context;
+use crate::replicated::Kind;
+use crate::shared::{Applied, Basis, DigestKind, DigestRecord};
+use crate::types::Decree;
+use crate::wire::{ServiceReport, StateReport};
+
+/// A running voter with a sound state and a digest.
+#[derive(Clone, Copy, Debug)]
+struct Voter<'a> {
+    kind: DigestKind,
+    /// The newest version that has applied commands to its state.
+    build: u32,
+    is_chosen: bool,
+    digests: &'a [(Decree, u64)],
+}
+
+/// How the sender of a report computes its digest. `None` if it gives none.
+pub(super) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
+    let state = report.state.as_ref().filter(|_| report.reproduced.is_some())?;
+    Some(DigestKind { version: report.version, since: state.digest_since, scheme: state.digest_scheme })
+}
+
+impl<'a> Voter<'a> {
+    fn new(kind: Option<DigestKind>, state: &StateReport, digests: &'a [(Decree, u64)]) -> Option<Voter<'a>> {
+        let kind = kind.filter(|_| state.is_sound)?;
+        Some(Voter { kind, build: kind.version.max(state.applied_by), is_chosen: state.is_chosen, digests })
+    }
+
+    fn digest_at(&self, decree: Decree) -> Option<u64> {
+        self.digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
+    }
+
+    fn record(&self, decree: Decree, basis: Basis) -> Option<DigestRecord> {
+        let DigestKind { since, scheme, .. } = self.kind;
+        Some(DigestRecord { decree, digest: self.digest_at(decree)?, since, scheme, basis })
+    }
+
+    fn has(&self, record: DigestRecord) -> bool {
+        self.kind.scheme == record.scheme && self.digest_at(record.decree) == Some(record.digest)
+    }
+}
+
+/// The voters, as far as they count for the digests.
+#[derive(Debug)]
+struct Voters<'a> {
+    sound: Vec<Voter<'a>>,
+    majority: usize,
+    /// Some connected voter has not reported yet, and may run a build of this version.
+    unknown: Option<u32>,
+}
+
+impl Voters<'_> {
+    /// The record for the newest decree after `after` that allows one.
+    fn newest_record(&self, after: Decree) -> Option<DigestRecord> {
+        let all = self.sound.iter().flat_map(|voter| voter.digests).map(|(decree, _)| *decree);
+        let decrees: BTreeSet<Decree> = all.filter(|decree| *decree > after).collect();
+        let chosen: Vec<&Voter<'_>> = self.sound.iter().filter(|voter| voter.is_chosen).collect();
+        decrees.into_iter().rev().find_map(|decree| match chosen[..] {
+            [] => self.agreed(decree).or_else(|| self.objection(decree)),
+            [only] => only.record(decree, Basis::Operator),
+            // Two operators contradict each other, until one of them gives up.
+            _ => None,
+        })
+    }
+
+    /// The oldest build that has a digest.
+    fn oldest_with(&self, record: DigestRecord) -> Option<u32> {
+        self.sound.iter().filter(|voter| voter.has(record)).map(|voter| voter.build).min()
+    }
+
+    /// The digest of a majority. Every running voter with an older build has to confirm it.
+    fn agreed(&self, decree: Decree) -> Option<DigestRecord> {
+        self.sound.iter().find_map(|candidate| {
+            let record = candidate.record(decree, Basis::Majority)?;
+            let (holders, oldest) =
+                (self.sound.iter().filter(|voter| voter.has(record)), self.oldest_with(record)?);
+            let is_older = |voter: &Voter<'_>| voter.build < oldest && voter.kind.is_like(candidate.kind);
+            let waits =
+                self.sound.iter().any(is_older) || self.unknown.is_some_and(|version| version < oldest);
+            let since = holders.clone().map(|voter| voter.kind.since).max()?;
+            (holders.count() >= self.majority && !waits).then_some(DigestRecord { since, ..record })
+        })
+    }
+
+    /// The digest of the oldest build that only newer builds contradict. A missing digest might still form a majority instead.
+    fn objection(&self, decree: Decree) -> Option<DigestRecord> {
+        let records: Option<Vec<DigestRecord>> =
+            self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
+        let all = Vec::from_iter(self.sound.iter().zip(records.filter(|_| self.unknown.is_none())?));
+        let objects = |(older, _): &&(&Voter<'_>, DigestRecord)| {
+            all.iter().any(|(other, theirs)| {
+                other.kind.is_like(older.kind) && self.oldest_with(*theirs) > Some(older.build)
+            })
+        };
+        all.iter().filter(objects).min_by_key(|(older, _)| older.build).map(|(_, record)| *record)
+    }
+}
+
+impl Service {
+    /// The record that the log lacks, if any.
+    pub(super) fn due_record(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Kind> {
+        let (own, own_state) = (cx.settings.engine.member, self.state_report(cx, applied));
+        let ids = || cx.members.voters().map(|node| node.id);
+        let majority = ids().count() / 2 + 1;
+        let reports = || ids().filter_map(|member| self.report_of(member));
+        if applied.agreement.kind.is_none() {
+            // A process that has replayed a command may be of a build that has dropped one of its fields. Until a majority has restarted,
+            // a member that does not know a field is taken for an outdated one instead.
+            let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
+            let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
+            starts.sort_unstable();
+            let through = starts.into_iter().nth_back(majority - 1)?.min(applied.decree);
+            let has_no_versions = cx.state.service.traits.get()?.version == 0;
+            let is_due =
+                has_no_versions && applied.has_sealed_command && through > own_state.readable_through;
+            return is_due.then_some(Kind::Readable(through));
+        }
+        let own_digests = Vec::from_iter(applied.digests.iter().copied());
+        let own_kind = applied.agreement.kind.filter(|_| applied.reproduced().is_some());
+        let others = reports()
+            .filter_map(|report| Voter::new(digest_kind(report), report.state.as_ref()?, &report.digests));
+        let is_unknown =
+            |member| member != own && self.connected.contains(&member) && self.report_of(member).is_none();
+        let voters = Voters {
+            sound: others.chain(Voter::new(own_kind, &own_state, &own_digests)).collect(),
+            majority,
+            unknown: ids().any(is_unknown).then_some(applied.rules.version),
+        };
+        voters.newest_record(applied.agreement.newest()).map(Kind::Digest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const X: &[(Decree, u64)] = &[(Decree(5), 7)];
+    const Y: &[(Decree, u64)] = &[(Decree(5), 8)];
+
+    const fn voter(version: u32, digests: &[(Decree, u64)]) -> Voter<'_> {
+        Voter { kind: DigestKind { version, since: 0, scheme: 0 }, build: version, is_chosen: false, digests }
+    }
+
+    /// What a set of three records, of which these voters run.
+    fn recorded(sound: &[Voter<'_>], unknown: Option<u32>) -> Option<(u64, Basis)> {
+        let voters = Voters { sound: sound.to_vec(), majority: 2, unknown };
+        assert_eq!(voters.newest_record(Decree(5)), None);
+        voters.newest_record(Decree(4)).map(|record| (record.digest, record.basis))
+    }
+
+    /// [V7-58]
+    #[test]
+    fn a_majority_decides_unless_an_older_build_has_another_digest() {
+        let (agreed, objection) = (Some((8, Basis::Majority)), Some((7, Basis::OlderBuild(1))));
+        let other_digest = Voter { kind: DigestKind { version: 2, since: 2, scheme: 0 }, ..voter(2, Y) };
+        let rolled_back = Voter { build: 2, ..voter(1, Y) };
+        for (voters, record) in [
+            (&[voter(1, Y), voter(1, Y)][..], agreed),
+            (&[voter(1, Y)], None),
+            (&[voter(1, X), voter(1, Y)], None),
+            (&[voter(2, Y), voter(2, Y)], agreed),
+            (&[voter(1, Y), voter(2, Y), voter(2, X)], agreed),
+            (&[voter(1, X), voter(1, Y), voter(2, Y)], agreed),
+            (&[voter(1, X), voter(2, Y), voter(2, Y)], objection),
+            (&[voter(1, X), voter(2, Y)], objection),
+            (&[voter(1, X), rolled_back, rolled_back], objection),
+            (&[voter(1, &[]), voter(2, Y), voter(2, Y)], None),
+            (&[voter(1, X), voter(1, &[]), voter(2, Y)], None),
+            (&[voter(1, X), other_digest, other_digest], agreed),
+            (&[voter(1, X), other_digest], None),
+        ] {
+            assert_eq!(recorded(voters, None), record, "{voters:?}");
+        }
+        assert_eq!([1, 2].map(|unknown| recorded(&[voter(2, Y); 2], Some(unknown))), [None, agreed]);
+    }
+
+    /// [V7-58]
+    #[test]
+    fn the_chosen_member_outranks_a_majority() {
+        let chosen = |digests| Voter { is_chosen: true, ..voter(2, digests) };
+        assert_eq!(recorded(&[chosen(X), voter(1, Y), voter(1, Y)], None), Some((7, Basis::Operator)));
+        assert_eq!(recorded(&[chosen(&[]), voter(1, Y), voter(1, Y)], None), None);
+        assert_eq!(recorded(&[chosen(X), chosen(Y), voter(1, Y)], None), None);
+    }
+}

@@ -1,0 +1,57 @@
+//! Keeps what a newer build saves away from older builds, until the version of the set has risen [V7-63].
+
+use std::mem;
+use std::sync::atomic::Ordering;
+
+use super::Service;
+use crate::engine::{Consensus, Event};
+use crate::node::context::Context;
+use crate::types::MemberId;
+use crate::wire::{LogRange, ServiceReport};
+
+/// What the engine was told last.
+#[derive(Debug, Default)]
+pub(super) struct Rollout {
+    offered: Option<LogRange>,
+    saves_itself: bool,
+}
+
+/// Whether the sender offers the checkpoints that it saves.
+pub(super) fn offers_checkpoints(report: &ServiceReport) -> bool {
+    report.state.as_ref().is_none_or(|state| state.is_sound && report.version <= state.set_version)
+}
+
+impl Service {
+    pub(super) fn watch_rollout(&mut self, cx: &mut Context<impl Consensus>) {
+        let Some(own) = cx.state.service.traits.get().map(|traits| traits.version) else { return };
+        cx.files.keep_way_back(cx.state.service.way_back());
+        let offered = cx.files.offered();
+        if mem::replace(&mut self.rollout.offered, offered) != offered {
+            cx.events.insert(0, Event::Offers(offered));
+        }
+        // A newer build offers its own checkpoint if it has no other.
+        let reports = || self.connected.iter().map(|member| self.report_of(*member));
+        let has_source =
+            self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
+        let saves_itself = !has_source || reports().flatten().any(|report| report.version > own);
+        cx.state.service.saves_itself.store(saves_itself, Ordering::Relaxed);
+        if mem::replace(&mut self.rollout.saves_itself, saves_itself) != saves_itself {
+            cx.events.insert(0, Event::SavesItself(saves_itself));
+        }
+    }
+
+    /// Whether this build can load the state of a member, as far as that is known. A build that is too old for the set tries, and ends.
+    pub(crate) fn can_load_state_of(&self, cx: &Context<impl Consensus>, member: MemberId) -> bool {
+        let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
+        self.report_of(member).is_none_or(|report| {
+            report.state.as_ref().is_none_or(|state| report.version <= own.max(state.set_version))
+        })
+    }
+
+    /// Whether only newer builds could give this member a state.
+    pub(super) fn has_only_newer_sources(&self, cx: &Context<impl Consensus>) -> bool {
+        let is_sound = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_sound);
+        let mut sources = self.present.iter().filter(is_sound).peekable();
+        sources.peek().is_some() && !sources.any(|member| self.can_load_state_of(cx, *member))
+    }
+}

@@ -1,0 +1,119 @@
+//! What follows when this member's state contradicts the log, and the operator's choice of the right state [V7-58].
+//!
+//! The log of such a member is right, so it keeps voting. It only stops serving, leading and saving.
+
+use std::mem;
+use std::time::Duration;
+
+use super::Service;
+use crate::engine::{Command, Consensus, Event};
+use crate::format::Subject;
+use crate::node::context::Context;
+use crate::node::right_to_vote::differences::{Difference, Finding};
+use crate::shared::Basis;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
+
+/// How long a member stays chosen. The tool repeats its order, so no choice outlives its operator by more than this.
+const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Judging {
+    /// Until when this member is chosen, and the decree after which it needs a digest for that.
+    choice: Option<(Instant, Decree)>,
+    /// What the engine was told last.
+    is_refuted: bool,
+    has_verdict: bool,
+}
+
+impl Judging {
+    pub(super) fn wanted_digest(&self) -> Option<Decree> {
+        self.choice.map(|(_, after)| after)
+    }
+}
+
+impl Service {
+    pub(super) fn choose_state(&mut self, cx: &Context<impl Consensus>, now: Instant) -> Result<(), String> {
+        let (shared, own) = (&cx.state.service, cx.settings.engine.member);
+        if shared.digest_kind().is_none() {
+            return Err(
+                "its application offers no digest: use `rsl take-state` for each other member".to_owned()
+            );
+        } else if cx.state.differs() {
+            return Err(
+                "it has stopped for a difference that only the state or log of another member repairs"
+                    .to_owned(),
+            );
+        } else if cx.state.progress.lacks_state() {
+            return Err("it has no state: it waits for that of another member".to_owned());
+        } else if !cx.members.voters().any(|node| node.id == own) {
+            return Err(
+                "it has no vote: use `rsl take-state` to give its state to a voter, and choose that one"
+                    .to_owned(),
+            );
+        }
+        let after = self.judging.wanted_digest().unwrap_or_else(|| {
+            tracing::warn!("an operator has chosen the state of this replica as the right one");
+            cx.core.accepted()
+        });
+        self.judging.choice = Some((now + CHOICE_LIFETIME, after));
+        Ok(())
+    }
+
+    /// Tells the engine and the readers what the log says about the state, and carries out an operator's choice.
+    pub(super) fn watch_verdict(&mut self, cx: &mut Context<impl Consensus>, now: Instant) {
+        self.judging.choice.take_if(|(until, _)| now >= *until);
+        let (verdict, to_save) = {
+            let agreement = &mut cx.state.service.applied.lock().agreement;
+            agreement.is_chosen = self.judging.choice.is_some();
+            (agreement.verdict().filter(|_| !cx.state.progress.lacks_state()), agreement.to_save)
+        };
+        let is_refuted = verdict.is_some_and(|verdict| verdict.stops);
+        cx.state.progress.set_refuted(is_refuted);
+        if mem::replace(&mut self.judging.is_refuted, is_refuted) != is_refuted {
+            cx.events.insert(0, Event::Refuted(is_refuted));
+        }
+        if mem::replace(&mut self.judging.has_verdict, verdict.is_some()) != verdict.is_some() {
+            match verdict {
+                Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
+                Some(_) => RareBranch::Disputed.reached(),
+                // The engine has stopped saving at the first refusal.
+                None => cx.events.push(Event::Command(Command::AllowSaveState(cx.state.allows_saving()))),
+            }
+        }
+        if self.lacks_checkpoint(cx, to_save) {
+            cx.events.push(Event::SaveCheckpoint(to_save));
+        }
+        let overruled =
+            verdict.map(|verdict| verdict.record).filter(|record| record.basis == Basis::Operator);
+        if let Some(source) = overruled.and_then(|record| self.chosen_source(cx, record.decree)) {
+            RareBranch::StateChosen.reached();
+            self.begin_taking_state(cx, source);
+        }
+    }
+
+    /// Whether a state in memory has yet to be saved after this decree.
+    pub(super) fn lacks_checkpoint(&self, cx: &Context<impl Consensus>, decree: Decree) -> bool {
+        let is_saved = decree <= cx.files.current_checkpoint().unwrap_or_default();
+        !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
+    }
+
+    /// The member that is still chosen, if it has the digest of this decree and a state that this build can load. An old record alone must
+    /// not make a member give up its state, because a new build may contradict it for another reason.
+    fn chosen_source(&self, cx: &Context<impl Consensus>, decree: Decree) -> Option<MemberId> {
+        self.present.iter().copied().find(|member| {
+            self.report_of(*member).is_some_and(|report| {
+                report.state.as_ref().is_some_and(|state| state.is_chosen)
+                    && report.reproduced >= Some(decree)
+            }) && self.can_load_state_of(cx, *member)
+        })
+    }
+
+    /// The verdict as the operator is told of it.
+    pub(crate) fn verdict_finding(&self, cx: &Context<impl Consensus>) -> Option<Finding> {
+        let own = cx.state.service.traits.get().filter(|_| !cx.state.progress.lacks_state())?.version;
+        let applied = cx.state.service.applied.lock();
+        let (verdict, next_version) =
+            (applied.agreement.verdict()?, own.max(applied.rules.version.saturating_add(1)));
+        Some(Finding::of(Subject::State, Difference::Verdict { verdict, next_version }))
+    }
+}
