@@ -226,6 +226,11 @@ typedef struct rsl_application {
   int32_t (RSL_CALL *note)(const void *state, uint32_t key, struct rsl_output *into);
   // An RSL_STATES code. With 0, checkpoints of a state in memory get no proof. Since ABI 1.15.
   uint64_t states;
+  // For the state helpers of the C++ and .NET layers: which of their ways to compute a digest this is. Otherwise 0. Since ABI 1.18.
+  uint32_t digest_scheme;
+  // Not 0 if equal commands may have their bytes in another order, as those with a hash set do. The check that a repeat has the
+  // same command then ignores that order. Commands in JSON do not need it. Since ABI 1.18.
+  uint32_t has_unordered_commands;
 } rsl_application;
 
 // A setting. Letter case, - and _ in its name do not count. docs/SETTINGS.md lists the names.

@@ -67,6 +67,8 @@ tests! {
     a_state_on_disk_has_time_and_alarms: "on_disk",
     shake_names_a_broken_clause: "shake",
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
+    usual_types_and_their_changes_work: "types",
+    a_directory_of_the_first_serialize_opens: "kept",
 }
 
 /// The tests use every member of the header, beside `rsl.h`. `cargo xtask windows --only headers` gives them to mingw.

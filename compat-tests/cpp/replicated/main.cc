@@ -7,6 +7,7 @@
 #include "bad_input.h"
 #include "calls.h"
 #include "sets.h"
+#include "types.h"
 #include "web.h"
 
 using namespace RSLib;
@@ -16,7 +17,7 @@ int main(int count, char** words) {
         {"formats", formats}, {"starts", starts},   {"commands", commands}, {"exceptions", exceptions}, {"results", results},
         {"stopped", stopped}, {"writes", writes},   {"stream", stream},     {"versions", versions},     {"destruction", destruction},
         {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},           {"builds", builds},
-        {"mistakes", mistakes}, {"web", web},
+        {"mistakes", mistakes}, {"web", web}, {"types", types}, {"kept", kept_directory},
 #ifdef __cpp_impl_coroutine
         {"coroutines", coroutines},
 #endif

@@ -65,4 +65,16 @@ STATE(U, : Disk { std::string note(std::uint32_t) const; });                   /
 STATE(V, : Disk { void commit(); });                                           // refused: void commit(
 STATE(W, : Disk { bool sync(const rsl::Notes&); });                            // refused: void sync(
 STATE(X, final : Base {});                                                     // refused: must not be final
+struct Derivable {
+    virtual ~Derivable();
+    template <class Archive> void serialize(Archive&) {}
+};
+template <class T> struct Holds {
+    template <class Archive> void serialize(Archive& archive) { archive(value); }
+    T value;
+};
+template <class T> bool is_blank = rsl::detail::is_blank<false>(Holds<T>{});
+inline bool long_double = is_blank<long double>;                               // refused: a long double
+inline bool shared = is_blank<std::unique_ptr<Derivable>>;                     // refused: the derived part
+inline bool plain = is_blank<Plain>;                                           // refused: a value needs the member
 #endif

@@ -22,7 +22,9 @@ public static class TestSet
         where TState : class, IDiskState => Start<TState>(Application.Of(open, settings), members, settings);
 
     private static Task<TestSet<TState>> Start<TState>(Application application, int members, ReplicatedSettings? settings) =>
-        Threads.Run(() => new TestSet<TState>(new(application, members, settings ?? new()), members));
+        Threads.Run(() => application.Flaws.Count > 0
+            ? throw new ReplicatedException(Failure.Failed, isNotExecuted: true, string.Join(' ', application.Flaws))
+            : new TestSet<TState>(new(application, members, settings ?? new()), members));
 }
 
 /// <summary>Lets the compiler infer the types of WriteAsync for a <see cref="TestSet{TState}"/>.</summary>

@@ -25,40 +25,7 @@ static class BuildTests
         Shop known = new();
         known.Apply(new("a", Role.Reader));
         // Logs hold such digests.
-        Equal(6804096171768344431UL, known.Digest());
-    }
-
-    /// <summary>[V7-60]</summary>
-    [Test]
-    static async Task AJsonStateIsKeptOrItsProofFails()
-    {
-        Holder<Accounts> first = new(), second = new();
-        first.Data.ByName["Bob"] = new("Bob", 5);
-        Check(Copy(first, second) && second.Data.ByName["BOB"] is { Owner: "Bob", Balance: 5 });
-        Check(!Survives(new Stack<int>([1, 2])) && !Survives<object>(5));
-        Check(!Survives(new List<HashSet<string>> { new(StringComparer.OrdinalIgnoreCase) { "a" } }));
-        Stock shared = new();
-        foreach (object lost in new object[] { new StringBuilder("a"), new Random(1), new List<Stock> { shared, shared }, new Counted() })
-        {
-            Contains("JsonState cannot save", (await Throws<NotSupportedException>(() => Task.FromResult(Survives(lost)))).Message);
-        }
-
-        static bool Survives<T>(T value)
-        {
-            Holder<List<T>> saved = new();
-            saved.Data.Add(value);
-            return Copy(saved, new());
-        }
-
-        static bool Copy<T>(Holder<T> saved, Holder<T> loaded)
-            where T : new()
-        {
-            using MemoryStream bytes = new();
-            saved.Save(bytes);
-            bytes.Position = 0;
-            loaded.Load(bytes);
-            return saved.Digest() == loaded.Digest();
-        }
+        Equal(832113643452037984UL, known.Digest());
     }
 
     [Test]
@@ -109,28 +76,6 @@ static class BuildTests
     }
 
     sealed record Grant(string User, Role Role);
-
-    sealed class Holder<T> : JsonState<T>
-        where T : new();
-
-    sealed class Counted : List<int>
-    {
-        public int Total { get; set; }
-    }
-
-    sealed class Account(string owner, int opening)
-    {
-        public string Owner => owner;
-
-        public int Balance { get; private set; } = opening;
-
-        public int Throws => 1 / (Balance - 5);
-    }
-
-    sealed class Accounts
-    {
-        public Dictionary<string, Account> ByName { get; set; } = new(StringComparer.OrdinalIgnoreCase);
-    }
 
     sealed class Stock
     {

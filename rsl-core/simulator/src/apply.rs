@@ -328,10 +328,14 @@ impl World<'_> {
         let gives_way = |process: &Process| {
             process.state.order.lock().stands_at_save() || process.node.difference().is_some()
         };
+        let is_too_old = |process: &Process| {
+            process.state.failure().is_some() && known.build.version < self.checker.population.set_version()
+        };
         let may_fail = may_fail
             || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))
             || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))
             || known.build.flaw.is_some()
+            || known.process.as_ref().is_some_and(is_too_old)
             || ((self.course.is_open() || known.has_refused)
                 && known.process.as_ref().is_some_and(is_excused));
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));

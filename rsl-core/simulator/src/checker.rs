@@ -118,6 +118,8 @@ pub(super) struct Checker {
     facts: Vec<Facts>,
     /// Requests acknowledged to clients.
     acknowledged: Vec<Vec<u8>>,
+    /// How many forwarded requests have found the queue of the primary full.
+    pub(super) busy: usize,
     /// Forwarded requests that a replica has reported as never to be executed.
     refused: Vec<Vec<u8>>,
     pub(super) aborted: u64,
@@ -165,6 +167,7 @@ impl Checker {
         let mut history = History::default();
         history.first_configuration(configuration.number, Arc::clone(&configuration.members));
         Checker {
+            busy: 0,
             history,
             histories: Histories::new(),
             has_slips,
@@ -337,6 +340,7 @@ impl Checker {
 
     /// Records the forwarded requests that a replica has given back as certainly not executed.
     pub(super) fn returned(&mut self, writes: &[(Write, Fate)]) {
+        self.busy += writes.iter().filter(|(_, fate)| *fate == Fate::Busy).count();
         let refused = writes.iter().filter(|(_, fate)| *fate != Fate::Unknown);
         self.refused.extend(refused.map(|(write, _)| write.payload.to_vec()));
     }

@@ -15,7 +15,7 @@ use rsl_core_protocol::types::Decree;
 
 impl World<'_> {
     pub(super) fn fault(&mut self, index: usize, target: Option<usize>) -> Check {
-        if self.is_healed() {
+        if self.is_healed() || self.course.is_calm {
             self.skip();
             return Ok(());
         }
@@ -198,7 +198,7 @@ impl World<'_> {
 
     /// May block a node's messages right after it changes its role. Faults at random times seldom hit that moment.
     pub(super) fn interrupt(&mut self, node: usize) {
-        if self.is_healed() || !self.rng.chance(self.plan.interruptions) {
+        if self.is_healed() || self.course.is_calm || !self.rng.chance(self.plan.interruptions) {
             return;
         }
         let delay = self.plan.settings.election_delay;

@@ -31,6 +31,8 @@ const MAX_OPEN_REQUESTS: usize = 200;
 #[derive(Debug, Default)]
 pub(super) struct Course {
     pub(super) mended: Mended,
+    /// The other faults have ended, because they have kept the operator from finishing for half of the time limit.
+    pub(super) is_calm: bool,
     is_open: bool,
     /// The token of the request with the mistake, when it was submitted, and the newest proposed decree at that time.
     token: u64,
@@ -195,6 +197,11 @@ impl World<'_> {
         if self.is_healing_overdue() {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get past the incident either.
             self.nodes.iter().for_each(|node| node.disk.set_broken(false));
+        }
+        if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2 && !self.course.is_calm {
+            self.course.is_calm = true;
+            self.network.heal();
+            (0..self.nodes.len()).for_each(|node| self.repair_machine(node));
         }
         self.upgrade_where_needed();
         self.course.position = self.checker.population.planted.first().copied();

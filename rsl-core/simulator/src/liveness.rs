@@ -26,17 +26,9 @@ impl World<'_> {
         }
         for node in 0..self.nodes.len() {
             self.undo_restore(node);
-            self.nodes[node].conditions = Conditions::default();
-            self.nodes[node].disk.set_full(false);
-            self.nodes[node].disk.set_broken(false);
-            self.nodes[node].store.defuse();
-            if let Some(process) = &mut self.nodes[node].process {
-                process.fuse = None;
-                self.lift(node);
-                if let Some(end) = self.end(node).filter(|_| self.is_draining(node)) {
-                    self.drained(end);
-                }
-            } else {
+            let is_down = self.nodes[node].process.is_none();
+            self.repair_machine(node);
+            if is_down {
                 let pause = self.rng.millis(0, 1_000);
                 self.after(pause, Event::Start(node));
             }
@@ -53,6 +45,20 @@ impl World<'_> {
             self.after(self.plan.patience() / 2, Event::Care);
         }
         Ok(())
+    }
+
+    pub(super) fn repair_machine(&mut self, node: usize) {
+        self.nodes[node].conditions = Conditions::default();
+        self.nodes[node].disk.set_full(false);
+        self.nodes[node].disk.set_broken(false);
+        self.nodes[node].store.defuse();
+        if let Some(process) = &mut self.nodes[node].process {
+            process.fuse = None;
+            self.lift(node);
+            if let Some(end) = self.end(node).filter(|_| self.is_draining(node)) {
+                self.drained(end);
+            }
+        }
     }
 
     /// "The set waits until an operator starts a build that can load the checkpoint."

@@ -38,6 +38,9 @@ struct Mark {
     acknowledged: u64,
     chosen: Decree,
     copied: u64,
+    /// The requests of clients in the history, and those that a full queue has refused.
+    requests: usize,
+    busy: usize,
 }
 
 impl World<'_> {
@@ -147,6 +150,8 @@ impl World<'_> {
             acknowledged: self.checker.acknowledged(),
             chosen: self.checker.history.last_chosen(),
             copied: self.counts.copied,
+            requests: self.checker.history.requests(),
+            busy: self.checker.busy,
         }
     }
 
@@ -184,7 +189,10 @@ impl World<'_> {
         }
         let before = *outage.before.get_or_insert(now);
         let bound = self.time_bound(now.copied - before.copied);
-        let is_answered = now.acknowledged > before.acknowledged && now.chosen > before.chosen;
+        // "The queue of the primary is full of the requests of a member that cannot answer them."
+        let is_saturated = now.busy > before.busy && now.requests > before.requests;
+        let is_answered =
+            (now.acknowledged > before.acknowledged || is_saturated) && now.chosen > before.chosen;
         if is_answered {
             outage = Outage {
                 answers: outage.answers.saturating_sub(1),

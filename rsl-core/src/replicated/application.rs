@@ -69,6 +69,12 @@ pub trait Application: Send + Sync + 'static {
     fn use_set_version(&mut self, version: u32) {
         let _ = version;
     }
+
+    /// Why a state helper can never load this type. It is asked of the first object, before any command.
+    #[doc(hidden)]
+    fn flaw_of_type(&self) -> Option<String> {
+        None
+    }
 }
 
 /// An [`Application`] with a clock that all members agree on.
@@ -89,7 +95,8 @@ pub trait StateDigest {
     /// commands, unless the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may change with the compiler.
     ///
     /// It is taken every two seconds while there are writes, or so rarely that it takes a hundredth of the time. No command is applied
-    /// meanwhile, so a large state should keep it up to date in `apply`.
+    /// meanwhile, so a large state should keep it up to date in `apply`. Never save such a running digest: let `load` compute it again from
+    /// the loaded data, or the proof of a checkpoint cannot notice what `save` has lost.
     ///
     /// # Errors
     /// Then this digest is left out, and the member continues.

@@ -134,31 +134,54 @@ macro_rules! json_codec {
 /// Writes `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into the state's
 /// `impl Application`, with the name of the type. The calling crate needs `serde_json`.
 ///
-/// The digest is the same in every process and release. It ignores the order of a `HashMap` or `HashSet`, and fields that are zero,
-/// empty or `None`. So a later build can add such a field, with `#[serde(default)]`. A field with `#[serde(skip)]` is neither saved
-/// nor checked.
+/// The state is saved as JSON, or as CBOR if JSON would not give it back. It may be nested 4,096 levels deep. The digest is the same in
+/// every process. It ignores the order of maps and sets, and fields that are zero, empty or `None`. So a later build can add such a field,
+/// with `#[serde(default)]`. A field with `#[serde(skip)]` is neither saved nor checked, and keeps what the factory has given it.
+/// `docs/TYPES.md` lists the types and their changes.
 #[macro_export]
 macro_rules! json_state {
     ($type:ty) => {
         fn save(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-            let mut into = ::std::io::BufWriter::new(into);
-            ::serde_json::to_writer(&mut into, self)?;
-            ::std::io::Write::flush(&mut into)
+            $crate::replicated::saved::save(self, into, &$crate::json_calls!())
         }
 
         fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
-            *self = ::serde_json::from_reader(::std::io::BufReader::new(from))?;
-            ::std::result::Result::Ok(())
+            $crate::replicated::saved::load(self, from, &$crate::json_calls!())
+        }
+
+        fn flaw_of_type(&self) -> ::std::option::Option<::std::string::String> {
+            $crate::replicated::saved::flaw(self, &$crate::json_calls!())
         }
 
         fn state_digest(&self) -> ::std::option::Option<&dyn $crate::replicated::StateDigest> {
             #[allow(non_local_definitions, reason = "the macro stands inside another impl")]
             impl $crate::replicated::StateDigest for $type {
                 fn digest(&self) -> $crate::replicated::StoreResult<u64> {
-                    $crate::replicated::json::digest(self)
+                    $crate::replicated::saved::digest(self)
+                }
+
+                fn scheme(&self) -> u32 {
+                    $crate::replicated::saved::SCHEME
                 }
             }
             ::std::option::Option::Some(self)
+        }
+    };
+}
+
+/// What `json_state!` needs of the calling crate's `serde_json`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! json_calls {
+    () => {
+        $crate::replicated::saved::Json {
+            write: |into, state| ::serde_json::to_writer(into, state).map_err(::std::io::Error::from),
+            parse: |bytes| ::serde_json::from_slice(bytes).map_err(::std::io::Error::from),
+            read: |from, state| {
+                let mut from = ::serde_json::Deserializer::from_reader(from);
+                $crate::replicated::saved::read_into(&mut from, state)?;
+                from.end().map_err(::std::io::Error::from)
+            },
         }
     };
 }

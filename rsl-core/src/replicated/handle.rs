@@ -22,7 +22,7 @@ use super::{
     Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
-use crate::node::replicated::{Admission, Application as _, Kind, Objects, Request};
+use crate::node::replicated::{Admission, Kind, Objects, Request};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::runtime::service_threads::service_thread;
 use crate::types::{Decree, MemberId, MemberSet};
@@ -162,7 +162,11 @@ impl<A: Application> Replicated<A> {
         let memory = settings.stream_memory;
         let objects = if size_of_val(&create) == 0 { Objects::Separate } else { Objects::MayShare };
         Replicated::launch(settings, move || {
-            Machine::new(create(), Some((Box::new(move || Typed(create())), objects)), memory)
+            let first = create();
+            if let Some(flaw) = first.flaw_of_type() {
+                tracing::error!(alert = true, flaw, "the state cannot be saved");
+            }
+            Machine::new(first, Some((Box::new(move || Typed(create())), objects)), memory)
         })
         .await
     }
@@ -236,8 +240,8 @@ impl<A: Replicable> Replicated<A> {
     /// From the last row on, a new client with a low number gets that error too, because nothing tells it from a forgotten one. The
     /// error names the number to exceed.
     ///
-    /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the encoded forms, apart from the
-    /// order within a JSON object, so keep sets in a command sorted.
+    /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the encoded forms. In JSON it
+    /// ignores all order, and fields that are zero, empty or `null`. Any other codec must give equal bytes for equal commands.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and those of the table.
@@ -246,7 +250,7 @@ impl<A: Replicable> Replicated<A> {
         let mut request = self.request(Kind::Numbered(id), command, None).await?;
         let Inner { replica, machine, .. } = &*self.0;
         let command = Request::parse(&request).expect("it was just encoded").command;
-        let id = (id, Typed::<A>::fingerprint(command));
+        let id = (id, machine.core.fingerprint(command));
         let call = loop {
             let slot = match machine.numbered_slots.try_acquire() {
                 Ok(slot) => slot,

@@ -1,4 +1,4 @@
-//! What [`json_codec!`](crate::json_codec) and [`json_state!`](crate::json_state) check and compute [V7-53] [V7-60].
+//! What [`json_codec!`](crate::json_codec) checks [V7-53] [V7-60].
 //!
 //! Nothing here names `serde_json`: a program that loads that crate gets its comparisons and sums, and type inference changes. The
 //! macros pass in what they need of it.
@@ -10,22 +10,14 @@ use std::mem::discriminant;
 
 use serde::Serialize;
 
+use super::Codec;
 use super::print::{Printer, key};
-use super::{Codec, StoreResult};
 
 /// Ends a command that has to be read whole. To JSON it is white space.
 const SEAL: &[u8] = b" ";
 
 /// Reads any JSON.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
-
-/// The digest of a state.
-///
-/// # Errors
-/// When its `Serialize` fails.
-pub fn digest(state: &impl Serialize) -> StoreResult<u64> {
-    Ok(state.serialize(Printer::Digest)?.hash)
-}
 
 /// Checks that the bytes of a new command give its value back. Returns what follows them in the log. `wants_seal`: the service declares
 /// no versions, so nothing else keeps the command from a build that would drop a part of it.

@@ -94,6 +94,8 @@ mod print;
 pub(crate) mod probe;
 mod reads;
 mod request;
+#[doc(hidden)]
+pub mod saved;
 mod settings;
 mod state;
 mod stream;

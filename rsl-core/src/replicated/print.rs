@@ -1,6 +1,4 @@
-//! A hash of a value as `serde` sees it. It is the same in every process, whatever the order of a hash table [V7-60].
-//!
-//! It is also the digest of [`json_state!`](crate::json_state), which logs hold. So no hash here may ever change.
+//! A hash of a command as `serde` sees it, whatever the order of its collections [V7-60].
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -14,8 +12,6 @@ pub(super) struct Print {
     pub(super) hash: u64,
     /// It looks like a default: zero, empty, `None`, a variant without data, or made of those.
     is_blank: bool,
-    /// It is zero, empty or `None`, or a struct of those.
-    is_empty: bool,
     /// JSON has `null` for it.
     is_null: bool,
     /// A part of it is `null` in JSON, and comes back as something else.
@@ -25,8 +21,6 @@ pub(super) struct Print {
 /// What the hash is for.
 #[derive(Clone, Copy)]
 pub(super) enum Printer<'a> {
-    /// The digest of a state. Lists have an order. An empty field does not count, so a later build may add one.
-    Digest,
     /// The comparison of a command with its decoded copy, whose sets may have any order.
     Whole,
     /// The same, and it notes the keys of the fields that are blank.
@@ -54,7 +48,8 @@ impl ser::Error for Error {
     }
 }
 
-fn mix(one: u64, other: u64) -> u64 {
+/// The digest of a state uses this and [`key`] too, so neither may change.
+pub(super) fn mix(one: u64, other: u64) -> u64 {
     let sum =
         (one.rotate_left(23) ^ other).wrapping_add(0x9E37_79B9_7F4A_7C15).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let sum = (sum ^ sum >> 31).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -74,23 +69,18 @@ pub(super) fn key(name: &str) -> u64 {
     hash(b's', name.as_bytes())
 }
 
-const NULL: Print = Print { hash: 0, is_blank: true, is_empty: true, is_null: true, is_lost: false };
+const NULL: Print = Print { hash: 0, is_blank: true, is_null: true, is_lost: false };
 
 impl<'a> Printer<'a> {
-    fn scalar(self, hash: u64, is_empty: bool) -> Result<Print, Error> {
+    fn scalar(self, hash: u64, is_blank: bool) -> Result<Print, Error> {
         if let Printer::Scalars(all, key) = self {
             all.borrow_mut().push((key, hash));
         }
-        Ok(Print { hash, is_blank: is_empty, is_empty, ..Print::default() })
+        Ok(Print { hash, is_blank, ..Print::default() })
     }
 
     fn parts(self, variant: &str, has_order: bool) -> Result<Parts<'a>, Error> {
-        let print = Print {
-            hash: key(variant),
-            is_blank: variant.is_empty(),
-            is_empty: variant.is_empty(),
-            ..Print::default()
-        };
+        let print = Print { hash: key(variant), is_blank: variant.is_empty(), ..Print::default() };
         Ok(Parts { printer: self, print, has_order, key: 0 })
     }
 }
@@ -109,13 +99,13 @@ impl Parts<'_> {
         let print = &mut self.print;
         print.hash =
             if self.has_order { mix(print.hash, hash) } else { print.hash.wrapping_add(mix(1, hash)) };
-        (print.is_blank, print.is_empty) = (print.is_blank && part.is_blank, print.is_empty && part.is_empty);
+        print.is_blank &= part.is_blank;
         print.is_lost |= part.is_lost;
     }
 
     fn item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let item = item.serialize(self.printer)?;
-        self.add(item.hash, Print { is_blank: false, is_empty: false, ..item });
+        self.add(item.hash, Print { is_blank: false, ..item });
         Ok(())
     }
 
@@ -134,18 +124,11 @@ impl Parts<'_> {
         let is_left_out = matches!(self.printer, Printer::Without(keys) if keys.contains(&key));
         self.add(mix(key, if is_left_out { 0 } else { value.hash }), value);
     }
-
-    fn field(&mut self, name: &str, value: Print) {
-        if !(value.is_empty && matches!(self.printer, Printer::Digest)) {
-            self.entry(key(name), value);
-        }
-    }
 }
 
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         fn $method(self, number: $type) -> Result<Print, Error> {
-            // A later build may widen a type.
             self.scalar(hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
         }
     )*};
@@ -242,15 +225,7 @@ impl<'a> ser::Serializer for Printer<'a> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
-        self.parts("", matches!(self, Printer::Digest))
-    }
-
-    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<Print, Error> {
-        // `serde` has no other word for a set. If a type is missed here, its first checkpoint fails its proof.
-        let name = std::any::type_name::<I>().split('<').next().unwrap_or_default();
-        let is_set = name.ends_with("HashSet") || name.ends_with("BinaryHeap");
-        let mut parts = self.parts("", !is_set && matches!(self, Printer::Digest))?;
-        items.into_iter().try_for_each(|item| parts.item(&item)).map(|()| parts.print)
+        self.parts("", false)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Parts<'a>, Error> {
@@ -313,11 +288,11 @@ macro_rules! parts {
     (structs: $($trait:ident),*) => {
         parts!($($trait {
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-                self.value(key(name), value).map(|value| self.field(name, value))
+                self.value(key(name), value).map(|value| self.entry(key(name), value))
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-                self.field(name, NULL);
+                self.entry(key(name), NULL);
                 Ok(())
             }
         })*);
@@ -329,66 +304,13 @@ parts!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVariant::seri
 parts!(structs: SerializeStruct, SerializeStructVariant);
 parts!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(Printer::Digest).map(|key| self.key = key.hash)
+        key.serialize(Printer::Whole).map(|key| self.key = key.hash)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let value = self.value(self.key, value)?;
         self.entry(self.key, value);
-        (self.print.is_blank, self.print.is_empty) = (false, false);
+        self.print.is_blank = false;
         Ok(())
     }
 });
-
-#[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, HashMap};
-
-    use super::*;
-
-    fn digest(value: &impl Serialize) -> u64 {
-        value.serialize(Printer::Digest).unwrap().hash
-    }
-
-    /// [V7-60]
-    #[test]
-    fn a_digest_depends_on_the_value_alone() {
-        #[derive(Default, serde::Serialize)]
-        struct Later {
-            queue: Vec<u64>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            hint: Option<u8>,
-            added: (),
-            count: u32,
-        }
-        #[derive(serde::Serialize)]
-        struct Earlier {
-            queue: Vec<u8>,
-        }
-        let tables =
-            || (HashSet::<u32>::from_iter(0..50), HashMap::<u32, f64>::from_iter((0..50).map(|n| (n, 0.1))));
-        assert_eq!(digest(&tables()), digest(&tables()));
-        assert_eq!(
-            digest(&Earlier { queue: vec![1, 2] }),
-            digest(&Later { queue: vec![1, 2], ..Later::default() })
-        );
-        let different = [
-            digest(&Later { queue: vec![1, 2], ..Later::default() }),
-            digest(&Later { queue: vec![2, 1], ..Later::default() }),
-            digest(&Later { queue: vec![1, 2], hint: Some(0), ..Later::default() }),
-            digest(&Later { queue: vec![0], ..Later::default() }),
-            digest(&Later::default()),
-            digest(&BTreeMap::from([("a", 0)])),
-            digest(&BTreeMap::from([("a", 1), ("b", 2)])),
-            digest(&BTreeMap::from([("a", 2), ("b", 1)])),
-            digest(&(0.1 + 0.2)),
-            digest(&0.3),
-        ];
-        assert_eq!(HashSet::from(different).len(), different.len());
-        assert_eq!(
-            digest(&(Earlier { queue: vec![1] }, "text", 0.5, true, Some('x'))),
-            3_134_232_208_277_691_971,
-            "logs hold such digests"
-        );
-    }
-}

@@ -158,6 +158,10 @@ impl<A: Replicable> Standalone<A> {
         self.read(|application| application.as_digest()?.digest().ok())
     }
 
+    pub(crate) fn digest_scheme(&self) -> Option<u32> {
+        self.read(|application| application.as_digest().map(super::StateDigest::scheme))
+    }
+
     pub(crate) fn keeps_time(&self) -> bool {
         self.core.keeps_time()
     }

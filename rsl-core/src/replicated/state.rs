@@ -26,6 +26,10 @@ pub trait Replicable: Send + Sync + 'static {
     #[doc(hidden)]
     fn tell_version(&mut self, _: u32) {}
     #[doc(hidden)]
+    fn has_unordered_commands(&self) -> bool {
+        false
+    }
+    #[doc(hidden)]
     fn as_digest(&self) -> Option<&dyn StateDigest>;
     #[doc(hidden)]
     fn run_batch(&mut self, batch: Batch<'_, Self::Command, Self::Answer>) -> io::Result<()>;
@@ -117,6 +121,7 @@ impl<A: Replicable> untyped::Application for Typed<A> {
             has_digest: self.0.as_digest().is_some(),
             digest_scheme: self.0.as_digest().map_or(0, StateDigest::scheme),
             version: self.0.own_version(),
+            has_unordered_commands: self.0.has_unordered_commands(),
         }
     }
 

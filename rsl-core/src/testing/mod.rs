@@ -98,6 +98,9 @@ impl<A: Replicable> Drop for TestSet<A> {
 impl<A: Application> TestSet<A> {
     /// Starts so many members, and waits until all vote and one leads. `create` makes an application without any state.
     pub async fn start(count: u8, create: impl Fn() -> A + Clone + Send + Sync + 'static) -> TestSet<A> {
+        if let Some(flaw) = create().flaw_of_type() {
+            panic!("{flaw}");
+        }
         let again = create.clone();
         let start: Start<A> =
             Box::new(move |settings, _| Box::pin(Replicated::start(settings, again.clone())));

@@ -257,6 +257,10 @@ impl Replicable for Foreign {
         }
     }
 
+    fn has_unordered_commands(&self) -> bool {
+        self.table.application.has_unordered_commands != 0
+    }
+
     fn as_digest(&self) -> Option<&dyn StateDigest> {
         self.table.application.digest.map(|_| self as _)
     }
@@ -325,6 +329,10 @@ impl StateDigest for Foreign {
         let into = &raw mut digest;
         call!(self, digest, into)?;
         Ok(digest)
+    }
+
+    fn scheme(&self) -> u32 {
+        self.table.application.digest_scheme
     }
 }
 

@@ -221,6 +221,11 @@ pub struct rsl_application {
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
     /// An RSL_STATES code. With 0, checkpoints of a state in memory get no proof. Since ABI 1.15.
     pub states: u64,
+    /// For the state helpers of the C++ and .NET layers: which of their ways to compute a digest this is. Otherwise 0. Since ABI 1.18.
+    pub digest_scheme: u32,
+    /// Not 0 if equal commands may have their bytes in another order, as those with a hash set do. The check that a repeat has the
+    /// same command then ignores that order. Commands in JSON do not need it. Since ABI 1.18.
+    pub has_unordered_commands: u32,
 }
 
 /// A write.

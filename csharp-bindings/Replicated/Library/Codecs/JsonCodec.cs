@@ -21,12 +21,15 @@ internal sealed class JsonCodec<T> : Codec<T>
     /// <summary>It also reads enums by name, as a later build may write them.</summary>
     private readonly Lazy<JsonTypeInfo<T>> withNames;
 
+    /// <summary>The serializer turns a stack over, so another order is then a real difference.</summary>
+    private bool hasStack;
+
     internal JsonCodec(JsonSerializerOptions given)
     {
         IJsonTypeInfoResolver resolver = given.TypeInfoResolver ?? JsonSerializerOptions.Default.TypeInfoResolver!;
         JsonSerializerOptions options = new(given)
         {
-            TypeInfoResolver = resolver.WithAddedModifier(RefuseDerivedTypes),
+            TypeInfoResolver = resolver.WithAddedModifier(RefuseDerivedTypes).WithAddedModifier(NoteStack),
             IncludeFields = true,
             RespectNullableAnnotations = false,
             // Other languages need not write the tag of a variant first.
@@ -64,7 +67,7 @@ internal sealed class JsonCodec<T> : Codec<T>
 
     internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
-        DecodeSame(JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands));
+        DecodeSame(JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands), isStored: false);
         into.Write(JsonSerializer.SerializeToUtf8Bytes(command, ofLog));
         into.Write(wantsSeal ? Seal : []);
     }
@@ -83,7 +86,7 @@ internal sealed class JsonCodec<T> : Codec<T>
             : command;
     }
 
-    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeSame(bytes);
+    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeSame(bytes, isStored: true);
 
     /// <summary>The serializer writes a derived object as its declared type, without the rest, unless that lists it as derived.</summary>
     private static void RefuseDerivedTypes(JsonTypeInfo declared)
@@ -119,11 +122,12 @@ internal sealed class JsonCodec<T> : Codec<T>
     }
 
     /// <summary>Finds what is written but not read, such as a property without a public setter.</summary>
-    private T DecodeSame(ReadOnlySpan<byte> bytes)
+    /// <remarks>A stored answer may come from an earlier build with fewer properties, or from a process with other hash codes.</remarks>
+    private T DecodeSame(ReadOnlySpan<byte> bytes, bool isStored)
     {
         T value = Decode(bytes);
         byte[] again = Encoded(value);
-        if (!bytes.SequenceEqual(again) && Difference(JsonElement.Parse(bytes), JsonElement.Parse(again)) is string path)
+        if (!bytes.SequenceEqual(again) && Difference(JsonElement.Parse(bytes), JsonElement.Parse(again), isStored) is string path)
         {
             throw new JsonException(
                 $"${path} of a {typeof(T).Name} does not come back from JSON as it was written. "
@@ -133,7 +137,7 @@ internal sealed class JsonCodec<T> : Codec<T>
     }
 
     /// <summary>Returns the path of the first difference. The order of fields makes none.</summary>
-    private static string? Difference(JsonElement written, JsonElement read)
+    private string? Difference(JsonElement written, JsonElement read, bool isStored)
     {
         if (JsonElement.DeepEquals(written, read))
         {
@@ -143,14 +147,25 @@ internal sealed class JsonCodec<T> : Codec<T>
         {
             foreach (JsonProperty field in written.EnumerateObject())
             {
-                if ((read.TryGetProperty(field.Name, out JsonElement kept) ? Difference(field.Value, kept) : "") is string rest)
+                if ((read.TryGetProperty(field.Name, out JsonElement kept) ? Difference(field.Value, kept, isStored) : "") is string rest)
                 {
                     return $".{field.Name}{rest}";
                 }
             }
+            return isStored ? null : "";
         }
-        return "";
+        if (!isStored || written.ValueKind != JsonValueKind.Array || read.ValueKind != JsonValueKind.Array || written.GetArrayLength() != read.GetArrayLength())
+        {
+            return "";
+        }
+        bool AreSame(IEnumerable<JsonElement> some, IEnumerable<JsonElement> others) =>
+            some.Zip(others).All(pair => Difference(pair.First, pair.Second, isStored) is null);
+        static IEnumerable<JsonElement> Sorted(JsonElement list) => list.EnumerateArray().OrderBy(item => item.GetRawText(), StringComparer.Ordinal);
+        return AreSame(written.EnumerateArray(), read.EnumerateArray()) || (!hasStack && AreSame(Sorted(written), Sorted(read))) ? null : "";
     }
+
+    private void NoteStack(JsonTypeInfo declared) =>
+        hasStack |= declared.Kind == JsonTypeInfoKind.Enumerable && declared.Type.GetMethod("Push", [declared.ElementType!]) is not null;
 
     private bool CanDecode(byte[] bytes)
     {

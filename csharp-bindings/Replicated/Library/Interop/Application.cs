@@ -26,6 +26,9 @@ internal sealed partial class Application
 
     internal Binding Binding { get; }
 
+    /// <summary>What its checkpoints would lose. Each start raises an alert for it, and a test set fails.</summary>
+    internal List<string> Flaws => field ??= Saving.Flaws.Of(State);
+
     /// <summary>The factory holds nothing that it could hand to two states.</summary>
     internal bool HasSeparateStates { get; private set; }
 

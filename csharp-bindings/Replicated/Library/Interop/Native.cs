@@ -9,7 +9,7 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 17;
+    internal const uint AbiMajor = 1, AbiMinor = 18;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4;
@@ -225,6 +225,8 @@ internal static unsafe partial class Native
         internal delegate* unmanaged<nint, Note*, nuint, int> Sync;
         internal delegate* unmanaged<nint, uint, nint, int> Note;
         internal ulong States;
+        internal uint DigestScheme;
+        internal uint HasUnorderedCommands;
     }
 
     [StructLayout(LayoutKind.Sequential)]

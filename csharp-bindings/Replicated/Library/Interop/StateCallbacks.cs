@@ -17,6 +17,7 @@ internal static unsafe class StateCallbacks
     {
         bool Is(Type kind) => application.State.IsAssignableTo(kind);
         (bool hasSnapshots, bool isTimed, bool isOnDisk) = (Is(typeof(ISnapshotState)), Is(typeof(ITimedState)), Is(typeof(IDiskState)));
+        application.Flaws.ForEach(flaw => application.Log(LogLevel.Critical, flaw, null));
         return new()
         {
             Size = (uint)sizeof(Native.Table),
@@ -42,6 +43,7 @@ internal static unsafe class StateCallbacks
             Sync = isOnDisk ? &Sync : null,
             Note = isOnDisk ? &Note : null,
             States = application.HasSeparateStates ? Native.StatesSeparate : Native.StatesMayShare,
+            DigestScheme = Saving.Flaws.UsesHelper(application.State) ? Saving.Digester.Scheme : 0,
             Context = Keep(application),
         };
     }

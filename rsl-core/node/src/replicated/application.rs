@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rsl_core_protocol::types::{Decree, Instant, SetId};
 
-use super::{Alarm, Batch, Done, Notes, Time, Traits};
+use super::{Alarm, Batch, Done, Fingerprint, Notes, Time, Traits};
 use crate::ServiceState;
 
 /// Writes the state as it was when the application handed this out.
@@ -36,8 +36,8 @@ pub trait Application {
     fn as_store(&mut self) -> Option<&mut dyn Store>;
     /// A hash of a command that stays the same when a client repeats the command.
     #[must_use]
-    fn fingerprint(command: &[u8]) -> u64 {
-        super::fingerprint::fingerprint(command)
+    fn fingerprint(command: &[u8]) -> Fingerprint {
+        Fingerprint::of(command)
     }
 }
 

@@ -9,7 +9,7 @@ use super::answers::Answers;
 use super::clients::{Clients, Known};
 use super::notes::{Notebook, Notes};
 use super::request::{Key, Kind, Request, Time};
-use super::{Answer, Position, RequestId, Rules};
+use super::{Answer, Fingerprint, Position, RequestId, Rules};
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub struct Batch<'a, Answer> {
     pub(super) rules: &'a Rules,
     pub(super) is_trusted: bool,
     pub(super) clients: &'a RwLock<Clients>,
-    pub(super) fingerprint: fn(&[u8]) -> u64,
+    pub(super) fingerprint: fn(&[u8]) -> Fingerprint,
     pub(super) answers: &'a mut Answers,
     /// Called with the index of each command before it is applied, and with `None` after the last command.
     pub(super) applying: &'a mut dyn FnMut(Option<u32>),
@@ -161,13 +161,15 @@ impl<T: Answer> Batch<'_, T> {
             Once::Numbered(numbered) => numbered,
             Once::Keyed(key) => {
                 let (time, answer) = (self.time, answer.as_deref());
-                self.notebook.iter_mut().for_each(|(notebook, _)| notebook.keyed(key, time, answer));
+                self.notebook
+                    .iter_mut()
+                    .for_each(|(notebook, _)| notebook.keyed((key.0, key.1.stored), time, answer));
                 return self.clients.write().keys.remember(key, time, answer);
             }
         };
         self.notebook
             .iter_mut()
-            .for_each(|(notebook, _)| notebook.answered(id, Some(fingerprint), answer.as_deref()));
+            .for_each(|(notebook, _)| notebook.answered(id, Some(fingerprint.stored), answer.as_deref()));
         let mut clients = self.clients.write();
         clients.answered(id.client, id.number, answer);
         clients.set_fingerprint(id.client, Some(fingerprint));
@@ -175,13 +177,13 @@ impl<T: Answer> Batch<'_, T> {
 }
 
 /// A request with the fingerprint of its command.
-type Numbered = (RequestId, u64);
+type Numbered = (RequestId, Fingerprint);
 
 /// What keeps a request from being applied twice.
 #[derive(Clone, Copy)]
 enum Once {
     Numbered(Numbered),
-    Keyed((Key, u64)),
+    Keyed((Key, Fingerprint)),
 }
 
 /// The answer to a request that is not new.

@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
+use super::Fingerprint;
 use super::keys::Keys;
 use super::request::{Key, RequestId, Time};
 
@@ -38,7 +39,7 @@ struct Client {
     /// `None` if the answer has no encoded form, or was dropped.
     answer: Option<Box<[u8]>>,
     /// The fingerprint of that request's command. `None` if an earlier release has saved the record.
-    fingerprint: Option<u64>,
+    fingerprint: Option<Fingerprint>,
     /// The value of `Clients::requests` at that request, which orders the clients by last use.
     used: u64,
 }
@@ -146,13 +147,13 @@ impl Clients {
     }
 
     /// Whether the number of this request is known to belong to another command [V7-61].
-    pub(super) fn has_other_command(&self, id: RequestId, fingerprint: u64) -> bool {
+    pub(super) fn has_other_command(&self, id: RequestId, fingerprint: Fingerprint) -> bool {
         let known = self.clients.get(&id.client).filter(|known| known.number == id.number);
-        known.and_then(|known| known.fingerprint).is_some_and(|known| known != fingerprint)
+        known.and_then(|known| known.fingerprint).is_some_and(|known| known.contradicts(fingerprint))
     }
 
     /// Sets the fingerprint of the client's last request.
-    pub(super) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<u64>) {
+    pub(super) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<Fingerprint>) {
         self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
     }
 
@@ -166,7 +167,7 @@ impl Clients {
         // The answer may be above the limit.
         let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
         let fingerprint = match self.find(client, number) {
-            Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes),
+            Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes).map(Into::into),
             _ => None,
         };
         self.answered(client, number, answer);
@@ -180,7 +181,7 @@ impl Clients {
         from.read_u64_into::<LE>(&mut numbers)?;
         let [retention, memory, fingerprint, time, length] = numbers;
         let turned_back = self.keys.turned_back();
-        let (key, time) = ((Key { hash, retention, memory, turned_back }, fingerprint), Time(time));
+        let (key, time) = ((Key { hash, retention, memory, turned_back }, fingerprint.into()), Time(time));
         let answer = read_bytes(length, u64::MAX, from)?;
         if self.keys.find(key, time, time).is_some() {
             return Err(io::Error::other("the note of an idempotency key does not fit the earlier ones"));
@@ -259,7 +260,7 @@ impl Clients {
             left_out -= usize::from(fingerprint != known.fingerprint);
             write_records(
                 RequestId { client: *client, number: known.number },
-                fingerprint,
+                fingerprint.map(|fingerprint| fingerprint.stored),
                 known.answer.as_deref(),
                 into,
             )?;
@@ -416,19 +417,20 @@ mod tests {
             let mut clients = Clients::default();
             for client in 0..count {
                 clients.answered(client, 1, Some(vec![7; 8]));
-                clients.set_fingerprint(client, Some(client));
+                clients.set_fingerprint(client, Some(client.into()));
             }
             let loaded = Clients::load(&mut &saved(&clients)[..]).unwrap().0;
-            let refusing = (0..count).filter(|client| loaded.has_other_command(first(*client), u64::MAX));
+            let refusing =
+                (0..count).filter(|client| loaded.has_other_command(first(*client), u64::MAX.into()));
             assert!(refusing.eq(count - kept..count));
             for client in 0..count {
-                assert!(!loaded.has_other_command(first(client), client));
+                assert!(!loaded.has_other_command(first(client), client.into()));
                 assert_eq!(loaded.find(client, 1), Known::Answered(Some(&[7; 8])));
             }
         }
         let mut clients = Clients::default();
         clients.answered(7, 3, Some(b"yes".to_vec()));
-        clients.set_fingerprint(7, Some(9));
+        clients.set_fingerprint(7, Some(9.into()));
         let records = [2, 7, 3, 8, 9, 7, 3, 3].map(u64::to_le_bytes);
         assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
     }

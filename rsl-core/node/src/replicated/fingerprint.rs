@@ -5,9 +5,118 @@ use rsl_core_protocol::wire::checksum;
 /// Deeper JSON counts as plain bytes.
 const MAX_DEPTH: usize = 128;
 
+/// What is known about a command. The comparison may miss a difference, and never invents one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    /// Checkpoints and stores have room for this hash alone.
+    pub(super) stored: u64,
+    /// A hash that all forms of the command have. `None` after a load.
+    loose: Option<u32>,
+    /// An equal command may have another stored hash: a list may be a set, or a later build may have added an empty field.
+    has_other_forms: bool,
+}
+
+impl From<u64> for Fingerprint {
+    fn from(stored: u64) -> Fingerprint {
+        Fingerprint { stored, loose: None, has_other_forms: false }
+    }
+}
+
+impl Fingerprint {
+    fn new(stored: u64, loose: u64, has_other_forms: bool) -> Fingerprint {
+        Fingerprint { stored, loose: Some((loose >> 32) as u32), has_other_forms }
+    }
+
+    pub(super) fn of(command: &[u8]) -> Fingerprint {
+        let stored = fingerprint(command);
+        // The codec of an option puts this byte before its value, and the stored hash then depends on all order.
+        let json = command.strip_prefix(&[1]).unwrap_or(command);
+        match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
+            Some((loose, has_other_forms)) => {
+                Fingerprint::new(stored, loose, has_other_forms || json.len() < command.len())
+            }
+            None => Fingerprint::new(stored, stored, false),
+        }
+    }
+
+    pub(super) fn of_unordered(command: &[u8]) -> Fingerprint {
+        let sum = command.iter().fold(0, |sum: u64, byte| sum.wrapping_add(mix(1, (*byte).into())));
+        Fingerprint::new(fingerprint(command), sum, true)
+    }
+
+    /// Whether the command of a repeat is certainly not the first one.
+    pub(super) fn contradicts(self, repeat: Fingerprint) -> bool {
+        self.stored != repeat.stored
+            && self.loose.map_or(!repeat.has_other_forms, |loose| Some(loose) != repeat.loose)
+    }
+}
+
+/// An array or an object whose end has not come yet.
+#[derive(Default)]
+struct Open {
+    sum: u64,
+    items: usize,
+    /// The name of the member whose value comes next.
+    name: Option<u64>,
+}
+
+/// A hash of JSON without any order, and without members that are zero, empty or `null`. Also says whether that has left anything out.
+/// `None` if the brackets and quotes do not match.
+fn loosely(json: &[u8]) -> Option<(u64, bool)> {
+    let (mut open, mut rest, mut has_other_forms) = (Vec::<Open>::new(), json, false);
+    loop {
+        rest = &rest[rest.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
+        let value = match rest[0] {
+            b'{' | b'[' if open.len() == MAX_DEPTH => return None,
+            b'{' | b'[' => {
+                open.push(Open::default());
+                rest = &rest[1..];
+                continue;
+            }
+            end @ (b'}' | b']') => {
+                let Open { sum, items, .. } = open.pop()?;
+                has_other_forms |= end == b']' && items > 1;
+                rest = &rest[1..];
+                sum
+            }
+            _ => {
+                let token = rest.split_off(..token_length(rest)?)?;
+                let is_empty = matches!(token, b"null" | b"false" | b"0" | b"0.0" | b"\"\"");
+                if is_empty { 0 } else { token.iter().fold(1, |hash, byte| mix(hash, (*byte).into())) }
+            }
+        };
+        let Some(parent) = open.last_mut() else {
+            return rest.trim_ascii().is_empty().then_some((value, has_other_forms));
+        };
+        if let Some(after) = rest.trim_ascii_start().strip_prefix(b":") {
+            (parent.name, rest) = (Some(value), after);
+            continue;
+        }
+        match parent.name.take() {
+            Some(_) if value == 0 => has_other_forms = true,
+            name => parent.sum = parent.sum.wrapping_add(mix(mix(2, name.unwrap_or_default()), value)),
+        }
+        parent.items += 1;
+    }
+}
+
+/// The length of the text, number or word at the beginning.
+fn token_length(json: &[u8]) -> Option<usize> {
+    let Some(text) = json.strip_prefix(b"\"") else {
+        return json.iter().position(|byte| b",:]} \t\r\n".contains(byte)).filter(|length| *length > 0);
+    };
+    let mut is_escaped = false;
+    let is_end = |byte: &u8| {
+        let is_end = !is_escaped && *byte == b'"';
+        is_escaped = !is_escaped && *byte == b'\\';
+        is_end
+    };
+    text.iter().position(is_end).map(|length| length + 2)
+}
+
 /// A hash of a command. In JSON the order of an object's members does not count, because another process may write a map in another order.
 /// Checkpoints store the hash, so this function must never change.
-pub(super) fn fingerprint(command: &[u8]) -> u64 {
+fn fingerprint(command: &[u8]) -> u64 {
     let as_json = matches!(command.first(), Some(b'{' | b'[')).then(|| of_json(command.trim_ascii_end()));
     as_json.flatten().unwrap_or_else(|| checksum(command))
 }
@@ -52,6 +161,30 @@ fn of_json(json: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// [V7-61]
+    #[test]
+    fn no_form_of_the_same_command_contradicts_it() {
+        // Whether the repeat is refused while the first command is known, and after a load.
+        for (first, repeat, refused) in [
+            (r#"{"a":["x","y\\"]}"#, r#"{"a":["y\\","x"]} "#, [false, false]),
+            (r#"{"a":5}"#, r#"{"a":5,"b":null,"c":{"d":0,"e":[]},"f":""}"#, [false, false]),
+            ("\x01{\"a\":1,\"b\":2}", "\x01{\"b\":2,\"a\":1}", [false, false]),
+            (r#"{"a":5}"#, r#"{"a":6}"#, [true, true]),
+            (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, [true, true]),
+            (r#"{"a":[1,2]}"#, r#"{"a":[1,3]}"#, [true, false]),
+            (r#"{"a":[0]}"#, r#"{"a":[0,0]}"#, [true, false]),
+            (r#"{"a":5}"#, r#"{"a":0}"#, [true, false]),
+            ("{:", "{::", [true, true]),
+            ("12", "21", [true, true]),
+        ] {
+            let [first, repeat] = [first, repeat].map(|command| Fingerprint::of(command.as_bytes()));
+            assert_eq!([first, first.stored.into()].map(|first| first.contradicts(repeat)), refused);
+        }
+        let [first, same, other] = [b"abc", b"cab", b"abd"].map(|command| Fingerprint::of_unordered(command));
+        assert_eq!([same, other].map(|repeat| first.contradicts(repeat)), [false, true]);
+        assert!(!Fingerprint::from(first.stored).contradicts(same));
+    }
 
     /// [V7-61]
     #[test]

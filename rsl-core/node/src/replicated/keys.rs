@@ -8,9 +8,9 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
-use super::NoAnswer;
 use super::clients::{read_bytes, write_bytes};
 use super::request::{Key, Time};
+use super::{Fingerprint, NoAnswer};
 
 /// The bytes that each key counts against the memory limit in a request. Half of that limit is for the answers.
 pub const KEY_COST: u64 = 256;
@@ -38,7 +38,7 @@ impl Key {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Keys {
     /// When each key expires, and the fingerprint of its command.
-    known: BTreeMap<Hash, (u64, u64)>,
+    known: BTreeMap<Hash, (u64, Fingerprint)>,
     /// The same keys, ordered by expiry. Each key is in either `answered` or `unanswered`.
     answered: BTreeMap<Expiry, Box<[u8]>>,
     unanswered: BTreeSet<Expiry>,
@@ -72,13 +72,13 @@ impl Keys {
     /// The outcome of a request that was submitted at `written`, in a batch with this `time`. `None`: the request is applied.
     pub(super) fn find(
         &self,
-        (key, fingerprint): (Key, u64),
+        (key, fingerprint): (Key, Fingerprint),
         written: Time,
         time: Time,
     ) -> Option<Result<&[u8], NoAnswer>> {
         let (now, written) = (self.clock(time), written.0.saturating_add(key.turned_back));
         match self.known.get(&key.hash).filter(|(until, _)| now < *until) {
-            Some((_, first)) if *first != fingerprint => Some(Err(NoAnswer::OtherCommand)),
+            Some((_, first)) if first.contradicts(fingerprint) => Some(Err(NoAnswer::OtherCommand)),
             Some((until, _)) => {
                 Some(self.answered.get(&(*until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
             }
@@ -97,7 +97,12 @@ impl Keys {
     }
 
     /// Records a request for which [`find`](Self::find) has returned `None`, and drops the expired keys.
-    pub(super) fn remember(&mut self, (key, fingerprint): (Key, u64), time: Time, answer: Option<&[u8]>) {
+    pub(super) fn remember(
+        &mut self,
+        (key, fingerprint): (Key, Fingerprint),
+        time: Time,
+        answer: Option<&[u8]>,
+    ) {
         let now = self.clock(time);
         while let Some(first) = self.answered.first_entry().filter(|first| first.key().0 <= now) {
             let ((_, hash), answer) = first.remove_entry();
@@ -119,7 +124,12 @@ impl Keys {
         }
     }
 
-    fn insert(&mut self, expiry @ (until, hash): Expiry, fingerprint: u64, answer: Option<Box<[u8]>>) {
+    fn insert(
+        &mut self,
+        expiry @ (until, hash): Expiry,
+        fingerprint: Fingerprint,
+        answer: Option<Box<[u8]>>,
+    ) {
         self.is_on = true;
         self.known.insert(hash, (until, fingerprint));
         match answer {
@@ -135,7 +145,9 @@ impl Keys {
         into.write_u64::<LE>(self.ahead)?;
         into.write_u64::<LE>(self.known.len() as u64)?;
         self.known.iter().try_for_each(|(hash, (until, fingerprint))| {
-            into.write_all([hash[0], hash[1], *until, *fingerprint].map(u64::to_le_bytes).as_flattened())?;
+            into.write_all(
+                [hash[0], hash[1], *until, fingerprint.stored].map(u64::to_le_bytes).as_flattened(),
+            )?;
             write_bytes(self.answered.get(&(*until, *hash)).map(|answer| &**answer), into)
         })
     }
@@ -150,7 +162,7 @@ impl Keys {
                 return Err(io::Error::other("the idempotency keys are not in order"));
             }
             let answer = read_bytes(length, u64::MAX, from)?.map(Vec::into_boxed_slice);
-            keys.insert((until, [first, second]), fingerprint, answer);
+            keys.insert((until, [first, second]), fingerprint.into(), answer);
         }
         Ok(keys)
     }
@@ -161,8 +173,8 @@ mod tests {
     use super::*;
 
     /// A key with a retention of 10 microseconds, in a table for two keys.
-    const fn key(number: u64) -> (Key, u64) {
-        (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST, turned_back: 0 }, 7)
+    fn key(number: u64) -> (Key, Fingerprint) {
+        (Key { hash: [number, 0], retention: 10, memory: 2 * KEY_COST, turned_back: 0 }, 7.into())
     }
 
     /// [V7-62]
@@ -173,7 +185,7 @@ mod tests {
         keys.remember(key(2), Time(105), None);
         for (request, written, time, outcome) in [
             (key(1), 100, 109, Some(Ok(&b"one"[..]))),
-            ((key(1).0, 8), 109, 109, Some(Err(NoAnswer::OtherCommand))),
+            ((key(1).0, 8.into()), 109, 109, Some(Err(NoAnswer::OtherCommand))),
             (key(2), 109, 109, Some(Err(NoAnswer::Lost))),
             (key(3), 109, 109, Some(Err(NoAnswer::KeysFull))),
             (key(3), 110, 110, None),
@@ -191,7 +203,7 @@ mod tests {
     fn a_slow_clock_neither_ends_nor_prolongs_a_key() {
         for of_set in [0, 100, 500, 1000] {
             let (mut keys, written) = (Keys::default(), Time(100));
-            let request = (key(1).0.written_at(written, Time(1000), Time(of_set)), 7);
+            let request = (key(1).0.written_at(written, Time(1000), Time(of_set)), 7.into());
             let time = written.max(Time(of_set));
             assert_eq!(keys.find(request, written, time), None, "{of_set}");
             keys.remember(request, time, Some(b"one"));
@@ -210,7 +222,7 @@ mod tests {
         let mut keys = Keys::default();
         keys.remember(key(1), Time(1000), Some(b"one"));
         keys.turn_back(1005 - 50);
-        let later = (Key { turned_back: keys.turned_back(), ..key(1).0 }, 7);
+        let later = (Key { turned_back: keys.turned_back(), ..key(1).0 }, 7.into());
         assert_eq!(keys.find(later, Time(54), Time(54)), Some(Ok(&b"one"[..])));
         assert_eq!(keys.find(later, Time(55), Time(55)), None);
         // A late copy of the first request carries its old time, which makes the key expire.

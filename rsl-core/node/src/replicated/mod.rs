@@ -39,6 +39,7 @@ pub use alarm::Alarm;
 pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
+pub use fingerprint::Fingerprint;
 pub use keys::KEY_COST;
 pub use machine::{Core, Create, DueDigest, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};

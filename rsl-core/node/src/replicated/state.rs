@@ -12,8 +12,10 @@ use super::answers::Answers;
 use super::notes::read_position;
 use super::request::Head;
 use super::rules::{TooOld, load_head_as};
-use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Rules, Time, read_head};
-use crate::shared::StoredVerdict;
+use super::{
+    Application, Batch, Clients, Done, Fingerprint, Host, Notebook, Notes, Position, Rules, Time, read_head,
+};
+use crate::shared::{StoredVerdict, Traits};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,15 +29,21 @@ pub struct State<A> {
     pub(super) time: Time,
     pub(super) rules: Rules,
     pub(super) answers: Answers,
+    fingerprint: fn(&[u8]) -> Fingerprint,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
     /// The notebook of a state on disk, and the time of its last sync.
     notebook: Option<(Notebook, Instant)>,
 }
 
+pub(super) fn fingerprint_of<A: Application>(traits: Traits) -> fn(&[u8]) -> Fingerprint {
+    if traits.has_unordered_commands { Fingerprint::of_unordered } else { A::fingerprint }
+}
+
 impl<A: Application> State<A> {
-    pub(super) fn new(application: A) -> State<A> {
+    pub(super) fn new(mut application: A) -> State<A> {
         State {
+            fingerprint: fingerprint_of::<A>(application.traits()),
             application,
             run: 0,
             decree: Decree::ZERO,
@@ -118,7 +126,7 @@ impl<A: Application> State<A> {
             rules,
             is_trusted,
             clients,
-            fingerprint: A::fingerprint,
+            fingerprint: self.fingerprint,
             answers,
             applying,
             notebook,

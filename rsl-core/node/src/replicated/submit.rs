@@ -7,7 +7,7 @@ use rsl_core_protocol::types::Instant;
 
 use super::batch::{forgotten, repeated};
 use super::clients::MAX_CLIENTS;
-use super::{Application, Core, Key, Kind, NoAnswer, RequestId, Time};
+use super::{Application, Core, Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
 use crate::{Refused, ServiceState};
 
 /// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
@@ -107,7 +107,11 @@ impl<A: Application> Core<A> {
         let clock = service.clock.lock().ok_or(TooEarly::Clocks)?;
         let time = clock.time_for_request(own, now);
         let Kind::Keyed(key) = kind else { return Ok((kind, Some(time))) };
-        let key = key.written_at(time, clock.latest(time, now), service.applied.lock().time);
+        let key = key.written_at(
+            time,
+            clock.latest(time, now).ok_or(TooEarly::Clocks)?,
+            service.applied.lock().time,
+        );
         Ok((Kind::Keyed(key), Some(time)))
     }
 
@@ -116,7 +120,12 @@ impl<A: Application> Core<A> {
         Key { hash, retention, memory, turned_back: self.clients().keys.turned_back() }
     }
 
-    /// Calls `submit` if a request of [`Kind::Numbered`], given with its [`Application::fingerprint`], may enter the log. The caller holds
+    /// What tells a repeat of this command from another one.
+    pub fn fingerprint(&self, command: &[u8]) -> Fingerprint {
+        super::state::fingerprint_of::<A>(self.traits)(command)
+    }
+
+    /// Calls `submit` if a request of [`Kind::Numbered`], given with its [`fingerprint`](Self::fingerprint), may enter the log. The caller holds
     /// one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the core
     /// is still in an earlier term then.
     ///
@@ -125,7 +134,7 @@ impl<A: Application> Core<A> {
     /// are too few slots for the client to be forgotten before the repeat is executed.
     pub fn submit_numbered<Call>(
         &self,
-        (id, fingerprint): (RequestId, u64),
+        (id, fingerprint): (RequestId, Fingerprint),
         is_leader: bool,
         submit: impl FnOnce() -> Call,
     ) -> Admission<A::Answer, Call> {

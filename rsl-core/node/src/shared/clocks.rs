@@ -16,7 +16,7 @@ pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 const MAX_GAIN: u32 = 8;
 
 /// Before a majority of the clocks has agreed, a clock is believed only this far beyond a time that is known to be reached. Keys that
-/// have got the whole error of a fast clock could otherwise fill their table for years.
+/// have got the whole error of a fast clock could fill their table for years, and those of a slow one would end early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
 /// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
@@ -78,11 +78,11 @@ impl MajorityClock {
         if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
     }
 
-    /// The latest time that may be right at `now`, when a request gets `time`.
-    pub(crate) fn latest(self, time: Time, now: Instant) -> Time {
+    /// The latest time that may be right at `now`, when a request gets `time`. `None` if nothing shows which clock to believe.
+    pub(crate) fn latest(self, time: Time, now: Instant) -> Option<Time> {
         let is_later =
             |latest: &Time| Duration::from_micros(latest.0.saturating_sub(time.0)) > CLOCK_TOLERANCE;
-        self.latest.map(|latest| latest.shows(now)).filter(is_later).unwrap_or(time)
+        Some(Some(self.latest?.shows(now)).filter(is_later).unwrap_or(time))
     }
 }
 
@@ -103,7 +103,8 @@ impl LatestClock {
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
 
-    /// `clocks` has the known clocks, one for each voter. The log has reached the time `of_set`.
+    /// `clocks` has the known clocks, one for each voter. The log has reached the time `of_set`. `None` if a clock is far off, and
+    /// nothing shows which.
     pub(crate) fn among(
         &mut self,
         mut clocks: Vec<Offset>,
@@ -118,11 +119,14 @@ impl LatestClock {
         if earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
             self.agreed = Some((latest, now));
         }
-        let (known, lead) = match self.agreed {
-            Some((agreed, at)) => (agreed, now.since(at) / MAX_GAIN),
-            None => (Offset::of(of_set, now).max(*earliest.unwrap_or(&clocks[0])), MAX_LEAD),
-        };
-        Some(latest.min(Offset(known.0 + lead.as_micros().cast_signed())))
+        let after = |known: Offset, lead: Duration| Offset(known.0 + lead.as_micros().cast_signed());
+        match self.agreed {
+            Some((agreed, at)) => Some(latest.min(after(agreed, now.since(at) / MAX_GAIN))),
+            None => {
+                let reached = Offset::of(of_set, now).max(*earliest.unwrap_or(&clocks[0]));
+                (latest <= after(reached, MAX_LEAD)).then_some(latest)
+            }
+        }
     }
 }
 
@@ -178,10 +182,11 @@ mod tests {
             (&[1, 1, 100], 3, 100),
             (&[9000, 1, 100, 100], 3, 100),
             (&[1, 100], 3, 100),
-            (&[100, 9_000_000], 2, 86_500),
         ] {
             assert_eq!(among(&mut LatestClock::default(), clocks, quorum, 0), latest, "{clocks:?}");
         }
+        let far_apart = vec![Offset(1 << 40), Offset(1 << 50)];
+        assert_eq!(LatestClock::default().among(far_apart, 2, Time(0), Instant(0)), None);
         // The time in the log shows that the earlier clock is slow.
         let (clocks, of_set) = (vec![Offset(0), Offset(1 << 50)], Time((1 << 50) - 9000));
         assert_eq!(LatestClock::default().among(clocks, 2, of_set, Instant(0)), Some(Offset(1 << 50)));

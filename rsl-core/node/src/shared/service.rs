@@ -31,6 +31,8 @@ pub struct Traits {
     pub digest_scheme: u32,
     /// The highest version of the set that the application can run.
     pub version: u32,
+    /// Its commands are not JSON, and equal ones may have their bytes in another order [V7-61].
+    pub has_unordered_commands: bool,
 }
 
 /// The settings for the checks of an application.

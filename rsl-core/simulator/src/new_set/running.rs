@@ -168,7 +168,16 @@ impl<'a> World<'a> {
         let (mut forged, mut executed_at) = (None, None);
         while self.now < until {
             self.step_of_new_set()?;
-            for event in self.nodes[odd].process.iter_mut().flat_map(|process| &mut process.sockets) {
+            // A member that is no secondary yet ignores the vote, and fetches the right one.
+            let follows =
+                |process: &&mut Process| forged.is_some() || process.core().role() == Role::Secondary;
+            for event in self.nodes[odd]
+                .process
+                .as_mut()
+                .filter(follows)
+                .into_iter()
+                .flat_map(|process| &mut process.sockets)
+            {
                 let NodeEvent::Packet(_, Message::Vote(vote), _) = event else { continue };
                 if vote.link().is_some() && forged.is_none() {
                     // With linked votes, the next vote would not fit the forged one, so the member would never execute it.

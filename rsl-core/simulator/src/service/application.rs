@@ -116,13 +116,19 @@ impl Model {
 impl Application for Model {
     type Answer = Vec<u8>;
 
-    fn fingerprint(command: &[u8]) -> u64 {
-        super::audit::fingerprint(command)
+    fn fingerprint(command: &[u8]) -> rsl_core_node::replicated::Fingerprint {
+        super::audit::fingerprint(command).into()
     }
 
     fn traits(&mut self) -> Traits {
         let Build { has_digest, version, .. } = self.build;
-        Traits { keeps_time: self.is_timed, has_digest, digest_scheme: self.build.digest_scheme(), version }
+        Traits {
+            keeps_time: self.is_timed,
+            has_digest,
+            digest_scheme: self.build.digest_scheme(),
+            version,
+            ..Traits::default()
+        }
     }
 
     fn loaded(&mut self, version: u32) {

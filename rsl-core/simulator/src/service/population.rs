@@ -221,7 +221,9 @@ impl Population {
     pub(crate) fn write(&mut self, at: Submission<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
         let (core, numbered) = (&at.service.core, (id, fingerprint(at.payload)));
-        match core.submit_numbered(numbered, is_leader, || Kind::Numbered(id).bare(at.time)) {
+        match core.submit_numbered((id, core.fingerprint(at.payload)), is_leader, || {
+            Kind::Numbered(id).bare(at.time)
+        }) {
             Admission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
             Admission::Known(answer) => {
                 self.repeats_kept_out += 1;

@@ -1,7 +1,7 @@
 //! Builds of a service that save, load or replay wrongly.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -282,4 +282,49 @@ async fn shake_compares_digests() {
     let mut set = TestSet::start(3, || Total(0, Build::SavesTooLittle)).await;
     let flaw = set.shake(1, 0, |random| random % 100, |_| ()).await.unwrap_err();
     assert!(matches!(&flaw, Flaw::LoadDiffers(why) if why.contains("another digest")), "{flaw}");
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Words {
+    words: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Add {
+    word: String,
+    /// The commands in the kept directory lack it.
+    note: Option<String>,
+}
+
+crate::json_codec!(Add);
+
+impl Application for Words {
+    type Command = Add;
+    type Answer = String;
+
+    fn apply(&mut self, add: Add) -> String {
+        self.words.push(add.word);
+        "done".to_owned()
+    }
+
+    crate::json_state!(Words);
+}
+
+/// The directory is never changed. Its digest has another scheme, and its commands have one field less [V7-60] [V7-61].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kept_directory_of_the_first_json_state_opens() {
+    let (place, kept) =
+        (Place::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/json-state"));
+    std::fs::create_dir(place.0.join("1")).unwrap();
+    for file in kept.read_dir().unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
+    }
+    let member =
+        Replicated::start(Settings::new(&place.0, "1", &members(1)).unwrap(), Words::default).await.unwrap();
+    for (key, word) in [("saved", "a"), ("logged", "b")] {
+        let add = Add { word: word.to_owned(), note: None };
+        assert_eq!(member.write_with_key(key, TEST_TIMEOUT, &add, TEST_TIMEOUT).await.unwrap(), "done");
+    }
+    member.checkpoint().await.unwrap();
+    assert_eq!(member.read(|state| state.words.join(" ")).await.unwrap(), "a b");
 }

@@ -2,6 +2,7 @@
 //!
 //! After `RSLHIST1`, each step has five fields: a vote, a checkpoint of the state after it, the decree, the digest and the answers. A
 //! field is its length (8) and its bytes, and is empty if the step lacks it. The checksum of all that ends the file.
+//! The digest of a state helper is followed by its scheme (4), unless that is 0.
 
 use std::io;
 
@@ -23,6 +24,7 @@ struct Step<'a> {
     checkpoint: &'a [u8],
     decree: Decree,
     digest: Option<u64>,
+    scheme: u32,
     answers: Answers,
 }
 
@@ -45,7 +47,10 @@ impl<'a> Step<'a> {
         let mut answers = Vec::new();
         self.answers.iter().for_each(|answer| put(answer.as_deref().unwrap_or_default(), &mut answers));
         let vote = self.vote.as_ref().map_or(&[][..], |vote| vote.encoded());
-        let digest = Vec::from_iter(self.digest.into_iter().flat_map(u64::to_le_bytes));
+        let mut digest = Vec::from_iter(self.digest.into_iter().flat_map(u64::to_le_bytes));
+        if self.digest.is_some() && self.scheme != 0 {
+            digest.extend(self.scheme.to_le_bytes());
+        }
         [vote, self.checkpoint, &self.decree.0.to_le_bytes(), &digest, &answers]
             .into_iter()
             .for_each(|field| put(field, into));
@@ -59,17 +64,24 @@ impl<'a> Step<'a> {
                 _ => return None,
             },
         };
-        let (checkpoint, decree, digest) = (take(from)?, Decree(number(take(from)?)?), number(take(from)?));
+        let (checkpoint, decree) = (take(from)?, Decree(number(take(from)?)?));
+        let (digest, scheme) = take(from)?.split_at_checked(8).unwrap_or_default();
+        let (digest, scheme) = (number(digest), scheme.try_into().map_or(0, u32::from_le_bytes));
         let mut answers = take(from)?;
         let answers = std::iter::from_fn(|| {
             take(&mut answers).map(|answer| Some(answer.to_vec()).filter(|_| !answer.is_empty()))
         });
-        Some(Step { vote, checkpoint, decree, digest, answers: answers.collect() })
+        Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect() })
+    }
+
+    /// The recorded digest, unless a helper of another release has computed it in another way.
+    fn digest_for<A: Replicable>(&self, subject: &Subject<A>) -> Option<u64> {
+        self.digest.filter(|_| subject.core.digest_scheme().is_none_or(|scheme| scheme == self.scheme))
     }
 
     /// Whether a subject has the recorded digest. A build may add one, but not lose it.
     fn compare<A: Replicable>(&self, subject: &Subject<A>) -> Result<(), String> {
-        let is_same = self.digest.is_none_or(|digest| subject.digest() == Some(digest));
+        let is_same = self.digest_for(subject).is_none_or(|digest| subject.digest() == Some(digest));
         if is_same {
             Ok(())
         } else {
@@ -81,7 +93,8 @@ impl<'a> Step<'a> {
         let Some(vote) = &self.vote else { return Ok(()) };
         let answers = call(|| subject.core.execute(vote, || ()))?;
         // A later build may encode its answers in another way, so they count only if nothing else does.
-        let other = other_answer::<A::Answer>(&self.answers, &answers).filter(|_| self.digest.is_none());
+        let other =
+            other_answer::<A::Answer>(&self.answers, &answers).filter(|_| self.digest_for(subject).is_none());
         other.map_or_else(|| self.compare(subject), |other| Err(format!("in decree {} {other}", self.decree)))
     }
 }
@@ -92,17 +105,17 @@ pub(in crate::testing) fn record_history<A: Replicable>(
 ) -> Result<Vec<u8>, Flaw> {
     let commands = encoded(commands);
     let (recording, subject) = (Recording::first(origin, &commands, &|_| ())?, origin.start()?);
-    let mut bytes = MAGIC.to_vec();
+    let (mut bytes, scheme) = (MAGIC.to_vec(), subject.core.digest_scheme().unwrap_or_default());
     if let Some(saved) = &origin.saved {
         let (checkpoint, decree) = (&saved.bytes[..], saved.decree);
-        Step { vote: None, checkpoint, decree, digest: subject.digest(), answers: Vec::new() }
+        Step { vote: None, checkpoint, decree, digest: subject.digest(), scheme, answers: Vec::new() }
             .write(&mut bytes);
     }
     for (at, step) in recording.steps.iter().enumerate() {
         recording.follow(&subject, at, at + 1).map_err(Flaw::NotDeterministic)?;
         let checkpoint = &if at % STRIDE == 0 { subject.save()? } else { Vec::new() };
         let (vote, decree, answers) = (Some(step.vote.clone()), step.vote.decree(), step.answers.clone());
-        Step { vote, checkpoint, decree, digest: step.digest, answers }.write(&mut bytes);
+        Step { vote, checkpoint, decree, digest: step.digest, scheme, answers }.write(&mut bytes);
     }
     bytes.extend(checksum(&bytes).to_le_bytes());
     Ok(bytes)

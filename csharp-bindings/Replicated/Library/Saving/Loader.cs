@@ -1,0 +1,174 @@
+// Reads what Saver has written, and the checkpoints of release 1.1.0 [V7-60].
+
+using System.Globalization;
+using System.Text;
+using System.Text.Json;
+
+namespace Rsl.Saving;
+
+internal sealed class Loader : Walk
+{
+    private readonly Dictionary<int, object> named = [];
+    private readonly HashSet<int> unfinished = [];
+    private readonly HashSet<object> reused = new(ReferenceEqualityComparer.Instance);
+    private readonly Dictionary<string, Type> kinds = [];
+
+    /// <summary>The JSON of fields that this build does not have, if another place may name an object in it.</summary>
+    private readonly List<byte[]> skipped = [];
+
+    /// <summary>What waits for the end of the load. Null until the first cycle.</summary>
+    private List<Action>? waiting;
+
+    private Loader(Tokens tokens) => Tokens = tokens;
+
+    internal Tokens Tokens { get; private set; }
+
+    internal bool IsAtWrapper => Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
+
+    /// <param name="stream">The checkpoint.</param>
+    /// <param name="shape">That of the data.</param>
+    /// <param name="made">The data that the factory has made.</param>
+    internal static object? Load(Stream stream, Shape shape, object? made)
+    {
+        Loader loader = new(new(stream));
+        loader.Tokens.SkipIfThere(Saver.Magic);
+        loader.Tokens.Next();
+        Template? template = made is not null && shape.For(made) is CollectionShape own ? new(own, own.ComparerOf(made), IsOwn: true) : null;
+        object? data = loader.Read(shape, new(made, template));
+        loader.Tokens.ExpectEnd();
+        loader.waiting?.ForEach(action => action());
+        return data;
+    }
+
+    /// <summary>Whether a load may go into an object that a constructor has made. It may have put that object into two fields.</summary>
+    internal bool Reuses(object made) => reused.Add(made);
+
+    /// <summary>Makes an object known before its parts are read, because they may refer to it.</summary>
+    internal void Name(int id, object value)
+    {
+        if (id != 0)
+        {
+            named[id] = value;
+        }
+    }
+
+    /// <summary>Runs an action as soon as all objects that have been read so far have their fields.</summary>
+    internal void WhenComplete(Action action)
+    {
+        if (waiting is null)
+        {
+            action();
+        }
+        waiting?.Add(action);
+    }
+
+    internal void Skip()
+    {
+        ReadOnlySpan<byte> json = Tokens.WholeValue();
+        if (json.IndexOf("{\"<id>\":"u8) >= 0)
+        {
+            skipped.Add([.. json]);
+        }
+    }
+
+    internal object? Read(Shape shape, Place place = default)
+    {
+        if (NeedsStack)
+        {
+            return ReadOnNewStack(shape, place);
+        }
+        if (Enter() > MaxDepth + 1)
+        {
+            throw new JsonException($"The checkpoint is nested more than {MaxDepth} levels deep.");
+        }
+        object? value = IsAtWrapper ? ReadWrapped(shape, place)
+            : Tokens.Current == JsonTokenType.Null && shape is not LeafShape ? null
+            : shape.Read(this, place);
+        Leave();
+        return value;
+    }
+
+    private static object ComparerOf(string name) => name.Split(':') switch
+    {
+        [nameof(ReferenceEqualityComparer)] => ReferenceEqualityComparer.Instance,
+        [string culture, string options] => CompareInfo.GetCompareInfo(culture).GetStringComparer(Enum.Parse<CompareOptions>(options)),
+        _ => StringComparer.FromComparison(Enum.Parse<StringComparison>(name)),
+    };
+
+    private object? ReadOnNewStack(Shape shape, Place place)
+    {
+        object? value = null;
+        OnNewStack(() => value = Read(shape, place));
+        return value;
+    }
+
+    private object? ReadWrapped(Shape shape, Place place)
+    {
+        object? value = null;
+        while (Tokens.Next() == JsonTokenType.PropertyName)
+        {
+            string name = Tokens.Text();
+            Tokens.Next();
+            switch (name)
+            {
+                case "<ref>":
+                    value = Named(int.Parse(Tokens.Bytes, CultureInfo.InvariantCulture), shape);
+                    break;
+                case "<id>":
+                    place = place with { Id = int.Parse(Tokens.Bytes, CultureInfo.InvariantCulture) };
+                    unfinished.Add(place.Id);
+                    break;
+                case "<kind>":
+                    shape = Shape.Of(Kind(Tokens.Text(), shape));
+                    break;
+                case "<comparer>":
+                    object? order = Read(Shape.Of(typeof(object)));
+                    place = place with { Template = new(place.Template?.Shape ?? shape, order is string known ? ComparerOf(known) : order, IsOwn: true) };
+                    break;
+                case "<value>":
+                    value = shape.Read(this, place);
+                    break;
+                default:
+                    throw new JsonException($"A later release has written {name} into the checkpoint.");
+            }
+        }
+        if (unfinished.Remove(place.Id))
+        {
+            Name(place.Id, value!);
+        }
+        return value;
+    }
+
+    private object? Named(int id, Shape shape)
+    {
+        if (unfinished.Contains(id))
+        {
+            waiting ??= [];
+        }
+        if (named.TryGetValue(id, out object? value))
+        {
+            return value;
+        }
+        byte[] begin = Encoding.UTF8.GetBytes($"{{\"<id>\":{id},");
+        byte[] json = skipped.Find(one => !unfinished.Contains(id) && one.AsSpan().IndexOf(begin) >= 0)
+            ?? throw new JsonException($"A shared {shape.Type} contains itself. Use a List, a HashSet or a Dictionary there.");
+        (Tokens outer, int at) = (Tokens, json.AsSpan().IndexOf(begin));
+        Tokens = new(new MemoryStream(json, at, json.Length - at));
+        Tokens.Next();
+        value = Read(shape);
+        Tokens = outer;
+        return value;
+    }
+
+    private Type Kind(string name, Shape declared)
+    {
+        static Type? Find(string part) => AppDomain.CurrentDomain.GetAssemblies().Append(typeof(System.Collections.Immutable.ImmutableList).Assembly)
+            .Append(typeof(System.Collections.Concurrent.ConcurrentBag<>).Assembly).Append(typeof(SortedSet<>).Assembly)
+            .Select(assembly => assembly.GetType(part)).FirstOrDefault(type => type is not null);
+        Type? kind = (declared as ObjectShape)?.WithTag(name) ?? kinds.GetValueOrDefault(name)
+            ?? Type.GetType(name, null, (_, part, _) => declared.Type.Assembly.GetType(part) ?? Find(part));
+        return kind?.IsAssignableTo(declared.Type) == true ? kinds[name] = kind : throw new JsonException(
+            $"The checkpoint has a {name}, which is no {declared.Type} in this build. "
+            + $"If it has a new name, give {declared.Type.Name} the attribute [JsonDerivedType(typeof(NewName), \"{name}\")].");
+    }
+}

@@ -1,0 +1,434 @@
+// Each row of the table for C# in docs/TYPES.md [V7-60].
+
+using System.Collections.Concurrent;
+using System.Collections.Frozen;
+using System.Collections.Immutable;
+using System.Collections.ObjectModel;
+using System.Numerics;
+using System.Runtime.CompilerServices;
+using System.Text;
+using System.Text.Json;
+using System.Text.Json.Nodes;
+using System.Text.Json.Serialization;
+
+namespace Tests;
+
+static class TypeTests
+{
+    enum Status
+    {
+        Open,
+        Closed,
+    }
+
+    enum LaterStatus
+    {
+        Draft,
+        Closed,
+        Open,
+    }
+
+    [Test]
+    static void SimpleValuesComeBack()
+    {
+        Same((true, byte.MaxValue, long.MinValue, ulong.MaxValue, Int128.MinValue, BigInteger.Pow(7, 99), 'x', (int?)0, (int?)null));
+        Same((0.1f, 0.1 + 0.2, double.NaN, double.NegativeInfinity, (Half)1.5, 19.90m, Status.Closed, (Status)7, (Status?)Status.Open));
+        Same((DateTime.UnixEpoch.AddTicks(1), DateTimeOffset.MaxValue, DateOnly.MaxValue, TimeOnly.MaxValue, TimeSpan.MinValue));
+        Same(("\"\\\0/<\n\u00e9\U0001F600", "", Guid.AllBitsSet, new Uri("http://a/b"), new Version(1, 2), Tuple.Create(1, "a")));
+        Same(("cut \uD83D", '\uDE00'), isPlain: false);
+        Equal("19.90", Copy(19.90m).ToString(null, System.Globalization.CultureInfo.InvariantCulture));
+        Equal("""{"\u003Cref\u003E":[1,null]}""", Copy(JsonNode.Parse("""{"<ref>":[1,null]}"""))!.ToJsonString());
+        Equal(1, Copy(JsonElement.Parse("[1]"))[0].GetInt32());
+        Items(new byte[] { 1, 2 });
+        Items<List<object?>>([5, 5L, "a", Status.Open, new Seat("a", 1), null], isPlain: false);
+        Same(new string('x', 100_000));
+    }
+
+    [Test]
+    static void CollectionsComeBack()
+    {
+        int[] some = [3, 1, 2];
+        Dictionary<string, int> pairs = new() { ["<id>"] = 0, ["b"] = 2 };
+        Items(some);
+        Items(new List<int>(some));
+        Items(new Queue<int>(some));
+        Items(new LinkedList<int>(some));
+        Items(new HashSet<int>(some));
+        Items(new SortedSet<int>(some));
+        Items(new ObservableCollection<int>(some));
+        Items(new ConcurrentQueue<int>(some));
+        Items(new Stack<int>(some), isPlain: false);
+        Items(new ConcurrentStack<int>(some), isPlain: false);
+        Items(ImmutableStack.Create(some), isPlain: false);
+        Items(ImmutableQueue.Create(some));
+        Items(some.ToImmutableArray());
+        Items(some.ToImmutableList());
+        Items(some.ToImmutableHashSet());
+        Items(some.ToImmutableSortedSet());
+        Items(some.ToFrozenSet());
+        Items(some.AsReadOnly());
+        Items(pairs);
+        Items(new SortedList<string, int>(pairs));
+        Items(new OrderedDictionary<string, int>(pairs));
+        Items(pairs.ToImmutableSortedDictionary());
+        Items(pairs.AsReadOnly());
+        Equal(2, Copy(pairs.ToFrozenDictionary())["b"] + Copy(new ConcurrentDictionary<string, int>(pairs))["<id>"]);
+        Equal(6, Copy(new ConcurrentBag<int>(some)).Sum());
+        Equal("b", Copy(new PriorityQueue<string, int>([("a", 2), ("b", 1), ("c", 1)])).Dequeue());
+        Check(Copy(default(ImmutableArray<int>)).IsEmpty);
+
+        Items<IReadOnlyList<int>>([1, 2]);
+        Items<IReadOnlyList<object>>(new List<string> { "a" }, isPlain: false);
+        Items<IEnumerable<int>>(some.Select(one => one + 1));
+        Items<IReadOnlySet<int>>(new HashSet<int>(some));
+        Items<IReadOnlyDictionary<string, int>>(pairs.AsReadOnly());
+        Items<IImmutableList<int>>(some.ToImmutableList());
+        Check(!Copy<ICollection<int>>(new HashSet<int>(some), isPlain: false).GetType().IsAssignableTo(typeof(List<int>)));
+        Check(Copy<IDictionary<string, int>>(new SortedDictionary<string, int>(pairs), isPlain: false) is SortedDictionary<string, int>);
+
+        Items(new Dictionary<Status, Dictionary<DateOnly, int>> { [Status.Closed] = new() { [DateOnly.MaxValue] = 1 } });
+        Items(new Dictionary<Seat, int> { [new("a", 1)] = 1 }, isPlain: false);
+        Items(new Dictionary<(string, int), int> { [("a", 1)] = 1 }, isPlain: false);
+        Items(new Dictionary<string, int> { ["\uD83D"] = 1 }, isPlain: false);
+        Check(Digest<int[]>([1, 2]) != Digest<int[]>([2, 1]) && Digest<HashSet<int>>([1, 2]) == Digest<SortedSet<int>>([2, 1]));
+    }
+
+    [Test]
+    static void ALoadedObjectIsOneThatTheProgramCouldHaveMade()
+    {
+        Group group = new("staff", 1) { Mails = { "Ann" } };
+        group.Sell();
+        Group copy = Copy(group);
+        Check(copy is { Name: "staff", Left: 0, Cache: not null, Loads: 1 } && copy.View.Single() == "Ann" && copy.Mails.Contains("ANN"));
+        Check(Copy(new HashSet<string>(["a"], StringComparer.OrdinalIgnoreCase), isPlain: false).Contains("A"));
+        Equal(2, Copy(new SortedSet<int>([1, 2], new Descending()), isPlain: false).Min);
+        Check(Copy(new[] { Currency.Euro, Currency.Euro })[1] == Currency.Euro);
+
+        Holder<Configured> fresh = new();
+        fresh.Data.Limit = 20;
+        fresh.Load(new MemoryStream("""{"Ranks":[1,2]}"""u8.ToArray()));
+        Check(fresh.Data is { Limit: 20, Ranks.Min: 2 } && Copy(fresh.Data).Ranks.Min == 2);
+    }
+
+    [Test]
+    static void SharedObjectsCyclesAndDerivedTypesComeBack()
+    {
+        (Node parent, Node child) = (new("parent"), new("child"));
+        parent.Children.Add(child);
+        child.Children.Add(parent);
+        Node[] nodes = Copy(new[] { parent, child }, isPlain: false);
+        Check(nodes[0].Children.Single() == nodes[1] && nodes[1].Children.Contains(nodes[0]));
+        Check(Digest<HashSet<Node>>([parent, child]) == Digest<HashSet<Node>>([child, parent]));
+        ulong before = Digest(parent);
+        child.Children.Add(new("grandchild"));
+        Check(before != Digest(parent));
+
+        Revision first = new(1, new List<string> { "a" });
+        Revision[] revisions = Copy(new[] { first, first with { Number = 2 } }, isPlain: false);
+        Check(ReferenceEquals(revisions[0].Lines, revisions[1].Lines));
+        Card card = new("a");
+        Items<Payment[]>([card, card]);
+        Items<Payment[]>([new Cash(5)], isPlain: false);
+        Items<Card[]>([new GoldCard("a", 2)], isPlain: false);
+        // The field with the first place of the object is gone.
+        Equal("parent", Changed<(Node, Node), Second>((parent, parent), keepsDigest: false).Item2.Name);
+    }
+
+    [Test]
+    static async Task DepthHasALimitAndEndsNoProcess()
+    {
+        static Link Chain(int length) => Enumerable.Range(0, length).Aggregate(new Link(), (rest, _) => new() { Next = rest });
+        Copy(Chain(200));
+        Copy(Chain(99_000), isPlain: false);
+        NotSupportedException refusal = await Throws<NotSupportedException>(() => Task.FromResult(Copy(Chain(1_000_000))));
+        Contains("in Link.Next: more than 100,000 objects", refusal.Message);
+    }
+
+    [Test]
+    static void UsualChangesOfATypeKeepItsCheckpointsAndItsDigest()
+    {
+        Ticket[] tickets = [new("a", Status.Open, 5, new Card("b"))];
+        LaterTicket later = Changed<Ticket[], List<LaterTicket>>(tickets)[0];
+        Check(later is { Owner: "a", Status: LaterStatus.Open, Total: 5, Payment: LaterCard("b"), Currency: "EUR", Tags: [], Notes: [], Limit: 100 });
+        Changed<Ticket[], List<LaterTicket>>([.. tickets, new("c", Status.Closed, 0, null)]);
+        Equal("a", Changed<Ticket[], Card[]>(tickets, keepsDigest: false)[0].Owner);
+        Check(Digest<Ticket[]>([.. tickets, tickets[0] with { Status = Status.Closed }]) != Digest<Ticket[]>([.. tickets, .. tickets]));
+    }
+
+    [Test]
+    static async Task WhatCannotBeSavedIsNamedAtTheStart()
+    {
+        string refusal = (await Fails(Failure.Failed, () => TestSet.StartAsync<Careless>(1))).Message;
+        foreach (string part in new[] { "StringBuilder in Careless.Data.Item1:", "Random in Careless.Data.Item2:", "Int32[,] in", "Counted in", "Careless.last", "Careless.log" })
+        {
+            Contains(part, refusal);
+        }
+        Check(!refusal.Contains("Careless.cache") && !refusal.Contains("Careless.name"));
+        using Place place = new();
+        await using var member = await Replicated.StartAsync<Careless>(place.Alone());
+        Equal(1, await member.WriteAsync(0L));
+        await member.CheckpointAsync();
+        Check(place.Log.Entries.Any(entry => entry.Level == Microsoft.Extensions.Logging.LogLevel.Critical && entry.Text.Contains("Careless.last, so a restart")));
+        Contains("in Box`1.Value: its comparer", (await Throws<NotSupportedException>(() =>
+            Task.FromResult(Copy(new SortedSet<int>(Comparer<int>.Create((one, other) => other - one)))))).Message);
+    }
+
+    /// <summary>ShakeAsync compares the digests with those of a second process.</summary>
+    [Test(Slow = true)]
+    static async Task DrawnValuesComeBackAndHaveTheSameDigestsInASecondProcess()
+    {
+        for (int seed = 0; seed < 100; seed++)
+        {
+            Drawn drawn = new(new Random(seed), 2, null);
+            Equal(drawn.ToString(), Copy(drawn, isPlain: null).ToString());
+        }
+        await using var set = await TestSet.StartAsync<Drawing>(3);
+        await set.ShakeAsync(1, 0, random => (long)(random % 1000), state => string.Join(' ', state.Data.OrderBy(one => one.Key)));
+    }
+
+    /// <summary>rsl-core/tests/directories/README.md says how release 1.1.0 has made the directory [V7-61].</summary>
+    [Test]
+    static async Task ADirectoryOfTheFirstJsonStateOpens()
+    {
+        using Place place = new();
+        string kept = Path.Join(Path.GetDirectoryName(Source()), "../../../rsl-core/tests/directories/dotnet-json-state");
+        string own = Directory.CreateDirectory(Path.Join(place.Path, "1")).FullName;
+        Array.ForEach(Directory.GetFiles(kept), file => File.Copy(file, Path.Join(own, Path.GetFileName(file))));
+        await using var member = await Replicated.StartAsync<Archive>(place.Alone());
+        await member.ReadyAsync();
+        Equal(1, (await member.WriteWithKeyAsync("saved", TimeSpan.FromHours(1), new Archive.Order("a", ["y", "x"]))).Count);
+        Equal(2, (await member.WriteWithKeyAsync("logged", TimeSpan.FromHours(1), new Archive.Order("b", ["y", "x"]))).Count);
+        await member.CheckpointAsync();
+        Equal(
+            """a 20 2 null 255 {"$type":"book","Title":"a","Status":1,"Since":"2020-02-29T01:02:03Z","Cover":"AQI="} 2 (Infinity, 19.90) [b, 01:00:00]""",
+            await member.ReadAsync(state => state.ToString()));
+    }
+
+    /// <summary>[V7-61]</summary>
+    [Test]
+    static async Task ARepeatGetsItsAnswerAfterTheTypesHaveGainedProperties()
+    {
+        using Place place = new();
+        await using (var earlier = await Replicated.StartAsync(place.Alone(), () => new Function<Card, Card>(card => card)))
+        {
+            await earlier.WriteWithKeyAsync("k", TimeSpan.FromHours(1), new Card("a"));
+            await earlier.CheckpointAsync();
+        }
+        await using var later = await Replicated.StartAsync(place.Alone(), () => new Function<Noted, Noted>(_ => new("again")));
+        Equal(new Noted("a"), await later.WriteWithKeyAsync("k", TimeSpan.FromHours(1), new Noted("a")));
+    }
+
+    static string Source([CallerFilePath] string path = "") => path;
+
+    static ulong Digest<T>(T value) => new Holder<Box<T>> { Data = { Value = value } }.Digest();
+
+    /// <summary>Saves a value, and loads it as another type. Plain JSON is what release 1.1.0 may read.</summary>
+    static TLater Changed<T, TLater>(T value, bool keepsDigest = true, bool? isPlain = null)
+    {
+        (Holder<Box<T>> saved, Holder<Box<TLater>> loaded) = (new() { Data = { Value = value } }, new());
+        using MemoryStream bytes = new();
+        saved.Save(bytes);
+        bytes.Position = 0;
+        loaded.Load(bytes);
+        string start = Encoding.UTF8.GetString(bytes.ToArray().AsSpan(0, (int)Math.Min(bytes.Length, 500)));
+        Check(keepsDigest == (saved.Digest() == loaded.Digest()), $"the digest of {typeof(T)} in {start}");
+        Check(isPlain is null || isPlain == start.StartsWith('{'), $"the form of {typeof(T)} in {start}");
+        return loaded.Data.Value!;
+    }
+
+    static T Copy<T>(T value, bool? isPlain = true) => Changed<T, T>(value, isPlain: isPlain);
+
+    static void Same<T>(T value, bool isPlain = true) => Equal(value, Copy(value, isPlain));
+
+    static void Items<T>(T value, bool isPlain = true)
+        where T : System.Collections.IEnumerable
+    {
+        static IEnumerable<object?> Flat(object? one) => one is System.Collections.IEnumerable all and not string ? all.Cast<object?>().SelectMany(Flat)
+            : one?.GetType().Name == "KeyValuePair`2" ? one.GetType().GetProperties().SelectMany(part => Flat(part.GetValue(one))) : [one];
+        Check(Flat(value).SequenceEqual(Flat(Copy(value, isPlain))), $"the items of {typeof(T)}");
+    }
+
+    sealed class Holder<T> : JsonState<T>
+        where T : new();
+
+    sealed class Box<T>
+    {
+        public T? Value { get; set; }
+    }
+
+    readonly record struct Seat(string Row, int Number);
+
+    sealed record Second(Node Item2);
+
+    sealed record Revision(int Number, IReadOnlyList<string> Lines);
+
+    sealed record Noted(string Owner, string? Note = null);
+
+    [JsonDerivedType(typeof(Card), "card")]
+    abstract record Payment;
+
+    record Card(string Owner) : Payment;
+
+    sealed record GoldCard(string Owner, int Stars) : Card(Owner);
+
+    sealed record Cash(int Amount) : Payment;
+
+    sealed record Ticket(string Owner, Status Status, int Count, Payment? Payment);
+
+    [JsonDerivedType(typeof(LaterCard), "card")]
+    abstract record LaterPayment;
+
+    sealed record LaterCard(string Owner) : LaterPayment;
+
+    abstract class Owned(string by)
+    {
+        public string Owner { get; } = by;
+    }
+
+    sealed class LaterTicket(string holder, List<string> notes, string currency = "EUR") : Owned(holder)
+    {
+        public LaterStatus Status { get; set; }
+
+        [JsonPropertyName("Count")]
+        public decimal? Total { get; set; }
+
+        public LaterPayment? Payment { get; set; }
+
+        public string Currency { get; } = currency;
+
+        public List<string> Tags { get; } = [];
+
+        public List<string> Notes { get; } = notes;
+
+        public int Limit { get; set; } = 100;
+
+        public Status Added { get; set; }
+    }
+
+    sealed class Group : IJsonOnDeserialized
+    {
+        public Group(string title, int left)
+        {
+            ArgumentOutOfRangeException.ThrowIfZero(left);
+            (Name, Left, View) = (title, left, Mails);
+        }
+
+        public string Name { get; }
+
+        public int Left { get; private set; }
+
+        public HashSet<string> Mails { get; } = new(StringComparer.OrdinalIgnoreCase);
+
+        [JsonIgnore]
+        public Dictionary<string, string> Cache { get; } = [];
+
+        [JsonIgnore]
+        public int Loads { get; private set; }
+
+        [JsonIgnore]
+        public IEnumerable<string> View { get; }
+
+        public void Sell() => Left--;
+
+        public void OnDeserialized() => Loads++;
+    }
+
+    sealed class Configured
+    {
+        [JsonIgnore]
+        public int Limit { get; set; }
+
+        public SortedSet<int> Ranks { get; } = new(Comparer<int>.Create((one, other) => other - one));
+    }
+
+    sealed class Descending : IComparer<int>
+    {
+        public int Compare(int one, int other) => other.CompareTo(one);
+    }
+
+    sealed class Currency
+    {
+        public static readonly Currency Euro = new("EUR");
+
+        private Currency(string code) => Code = code;
+
+        public string Code { get; }
+    }
+
+    sealed class Node(string name)
+    {
+        public string Name => name;
+
+        public HashSet<Node> Children { get; } = [];
+
+        public override int GetHashCode() => name.GetHashCode();
+    }
+
+    sealed class Link
+    {
+        public Link? Next { get; set; }
+    }
+
+    sealed class Counted : List<int>
+    {
+        public int Total { get; set; }
+    }
+
+    sealed class Careless : JsonState<(StringBuilder?, List<Random>?, int[,]?, Counted?)>, IReplicatedState<long, long>
+    {
+        private readonly string name = "careless";
+        private readonly List<string> log = [];
+
+        [JsonIgnore]
+        private readonly List<long> cache = [];
+
+        private long last;
+
+        public long Apply(long command)
+        {
+            log.Add(name);
+            cache.Add(command);
+            return ++last;
+        }
+    }
+
+    sealed class Drawn
+    {
+        private readonly (double, decimal, DateTimeOffset, Status) simple;
+        private readonly string text;
+        private readonly Drawn? parent;
+        private readonly ImmutableHashSet<string> set;
+        private readonly ConcurrentDictionary<Seat, Payment> bySeat = [];
+        private readonly Stack<Drawn> children = [];
+
+        public Drawn(Random random, int depth, Drawn? above)
+        {
+            simple = (BitConverter.Int64BitsToDouble(random.NextInt64()), random.Next() / 100m, new(random.NextInt64(1L << 60), default), (Status)random.Next(3));
+            text = new([.. Enumerable.Range(0, random.Next(6)).Select(_ => (char)random.Next(1 << random.Next(17)))]);
+            parent = random.Next(4) == 0 ? above : null;
+            set = [.. Enumerable.Range(0, random.Next(9)).Select(_ => $"{random.Next(20)}")];
+            for (int count = random.Next(-4, 4); count > 0; count--)
+            {
+                bySeat[new($"{random.Next(9)}", count)] = random.Next(2) == 0 ? new Cash(count) : new Card(text);
+            }
+            for (int count = depth > 0 ? random.Next(3) : 0; count > 0; count--)
+            {
+                children.Push(new(random, depth - 1, this));
+            }
+        }
+
+        public override string ToString() =>
+            $"{simple} {simple.Item3.Ticks} {Convert.ToHexString(System.Runtime.InteropServices.MemoryMarshal.AsBytes(text.AsSpan()))} "
+            + $"{parent?.children.Contains(this)} {string.Join(',', set.Order())} {string.Join(',', bySeat.Select(one => $"{one}").Order()).Length} "
+            + $"({string.Join(',', children)})";
+    }
+
+    sealed class Drawing : JsonState<Dictionary<long, Drawn>>, IReplicatedState<long, long>
+    {
+        public long Apply(long seed)
+        {
+            Data[seed % 7] = new(new Random((int)seed), 2, null);
+            return Data.Count;
+        }
+    }
+}

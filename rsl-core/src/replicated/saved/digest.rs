@@ -1,0 +1,470 @@
+//! One pass over a state, which gives its digest and tells whether JSON can hold it [V7-60].
+//!
+//! Logs hold the digest, so any change of it needs a new [`SCHEME`](super::SCHEME). Values with the same JSON have the same digest,
+//! apart from one rule: a list has an order only if the state itself holds it in a list of the standard library. Any other sequence may
+//! come from a hash table, whose order differs between processes.
+
+use std::any::type_name;
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap, LinkedList, VecDeque};
+use std::hint::black_box;
+use std::sync::{Arc, LazyLock, Mutex, RwLock};
+
+use serde::ser::{self, Serialize};
+
+use super::Error;
+use crate::replicated::print::{key as text_hash, mix};
+
+/// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a text.
+const JSON_NUMBER: &str = "$serde_json::private::Number";
+
+/// The format that a state needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Form {
+    #[default]
+    Json,
+    /// A map has numbers as keys, in a place where `serde` may buffer it. It would then get them back from JSON as texts.
+    Doubtful,
+    Binary,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Survey {
+    pub(super) hash: u64,
+    pub(super) form: Form,
+    pub(super) depth: u32,
+    /// The field in which the pass has left something out for its depth.
+    pub(super) too_deep: Option<&'static str>,
+}
+
+impl Survey {
+    #[inline(never)]
+    pub(super) fn of(state: &impl Serialize, max_depth: u32) -> Result<Survey, Error> {
+        let anchor = 0u8;
+        let pass = Pass { stack: address(black_box(&anchor)), max_depth, found: Cell::default() };
+        let hash = pass.run(state)?;
+        Ok(Survey { hash, ..pass.found.get() })
+    }
+}
+
+struct Pass {
+    /// All temporary values of the pass are on the stack beyond this address.
+    stack: usize,
+    max_depth: u32,
+    found: Cell<Survey>,
+}
+
+fn address<T: ?Sized>(value: &T) -> usize {
+    std::ptr::from_ref(value).addr()
+}
+
+#[inline(never)]
+fn end_of_stack() -> usize {
+    let last = 0u8;
+    address(black_box(&last))
+}
+
+impl Pass {
+    #[inline(never)]
+    fn run<T: Serialize>(&self, state: &T) -> Result<u64, Error> {
+        let root = Hasher {
+            pass: self,
+            depth: 0,
+            field: "",
+            type_name: "",
+            is_stored: true,
+            is_buffered: false,
+            is_some: false,
+        };
+        Ok(root.nested(state)?.hash)
+    }
+
+    fn is_temporary<T: ?Sized>(&self, value: &T) -> bool {
+        let end = end_of_stack();
+        (end.min(self.stack)..end.max(self.stack)).contains(&address(value))
+    }
+
+    fn needs(&self, form: Form) {
+        self.found.update(|found| Survey { form: found.form.max(form), ..found });
+    }
+}
+
+/// Whether a type is one of these generic types, and if so the rest of its name.
+fn strip_any<'a>(name: &'a str, types: &[&str]) -> Option<&'a str> {
+    types.iter().find_map(|known| name.strip_prefix(known))
+}
+
+fn generic<T>() -> &'static str {
+    type_name::<T>().split_inclusive('<').next().unwrap_or_default()
+}
+
+/// The name of a type without the pointers, options and locks around it.
+fn unwrapped(mut name: &str) -> &str {
+    static WRAPPERS: LazyLock<[&str; 6]> = LazyLock::new(|| {
+        let locks = [generic::<Mutex<()>>(), generic::<RwLock<()>>()];
+        ["&", generic::<Option<()>>(), generic::<Box<()>>(), generic::<Arc<()>>(), locks[0], locks[1]]
+    });
+    while let Some(inner) = strip_any(name, &*WRAPPERS) {
+        name = inner;
+    }
+    name
+}
+
+fn is_list(name: &str) -> bool {
+    static LISTS: LazyLock<[&str; 4]> =
+        LazyLock::new(|| [generic::<Vec<()>>(), "[", generic::<VecDeque<()>>(), generic::<LinkedList<()>>()]);
+    strip_any(unwrapped(name), &*LISTS).is_some()
+}
+
+fn is_map(name: &str) -> bool {
+    static MAPS: LazyLock<[&str; 2]> =
+        LazyLock::new(|| [generic::<HashMap<(), ()>>(), generic::<BTreeMap<(), ()>>()]);
+    strip_any(unwrapped(name), &*MAPS).is_some()
+}
+
+/// What JSON makes of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Null,
+    Text,
+    /// A number or a truth value.
+    Scalar,
+    Compound,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Hashed {
+    /// 0 for what is zero, empty or `None`, and for a struct of those. Such a field does not count, so a later build may add it.
+    hash: u64,
+    kind: Kind,
+}
+
+const NULL: Hashed = Hashed { hash: 0, kind: Kind::Null };
+
+fn text(text: &str) -> Hashed {
+    Hashed { hash: if text.is_empty() { 0 } else { text_hash(text) }, kind: Kind::Text }
+}
+
+const fn integer(bits: u128) -> Hashed {
+    #[expect(clippy::cast_possible_truncation, reason = "both halves count")]
+    let (low, high) = (bits as u64, (bits >> 64) as u64);
+    Hashed {
+        hash: low.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ high.wrapping_mul(0xBF58_476D_1CE4_E5B9),
+        kind: Kind::Scalar,
+    }
+}
+
+/// Adds an item to the hash of a list. It is cheap, because a list of bytes has many.
+const fn append(list: u64, item: u64) -> u64 {
+    (list.rotate_left(29) ^ item).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB)
+}
+
+/// A place in the state.
+#[derive(Clone, Copy)]
+struct Hasher<'a> {
+    pass: &'a Pass,
+    depth: u32,
+    /// The nearest field above.
+    field: &'static str,
+    /// The type of the value, as its owner declares it.
+    type_name: &'static str,
+    /// The state holds the value. Otherwise some `Serialize` may have made it just now.
+    is_stored: bool,
+    /// It is inside an internally tagged enum, or a struct with `#[serde(flatten)]`.
+    is_buffered: bool,
+    /// It is directly inside a `Some`.
+    is_some: bool,
+}
+
+impl<'a> Hasher<'a> {
+    fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
+        let is_stored = self.is_stored && !self.pass.is_temporary(value);
+        Hasher { is_stored, ..self }.lent(value)
+    }
+
+    /// Takes an item of a collection, which comes as a temporary reference.
+    fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
+        if self.depth > self.pass.max_depth {
+            return Ok(NULL);
+        }
+        value.serialize(Hasher { type_name: type_name::<T>(), ..self })
+    }
+
+    fn deeper(self) -> Hasher<'a> {
+        let (depth, found) = (self.depth + 1, self.pass.found.get());
+        if depth > found.depth {
+            let too_deep = (depth > self.pass.max_depth).then_some(self.field);
+            self.pass.found.set(Survey { depth, too_deep, ..found });
+        }
+        Hasher { depth, is_some: false, ..self }
+    }
+
+    fn parts(self, variant: Option<&'static str>, has_order: bool) -> Result<Parts<'a>, Error> {
+        let inner = if variant.is_some() { self.deeper().deeper() } else { self.deeper() };
+        Ok(Parts { inner, variant, has_order, hash: 0, key: (0, false), lends: true })
+    }
+
+    fn float(self, number: f64) -> Hashed {
+        if !number.is_finite() {
+            self.pass.needs(Form::Binary);
+        }
+        // Processors differ in the bits of a NaN.
+        let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
+        Hashed { hash: if bits == 0 { 0 } else { mix(4, bits) }, kind: Kind::Scalar }
+    }
+
+    /// The number that `serde_json` would have read without its feature.
+    fn json_number(self, number: &str) -> Hashed {
+        match number.parse::<i128>() {
+            Ok(whole) if (i64::MIN.into()..=u64::MAX.into()).contains(&whole) && number != "-0" => {
+                integer(whole.cast_unsigned())
+            }
+            _ => number
+                .parse()
+                .ok()
+                .filter(|number: &f64| number.is_finite())
+                .map_or(text(number), |it| self.float(it)),
+        }
+    }
+}
+
+/// A value with several parts.
+struct Parts<'a> {
+    inner: Hasher<'a>,
+    variant: Option<&'static str>,
+    has_order: bool,
+    hash: u64,
+    /// The key of a map whose value comes next, and whether it is the name of a field.
+    key: (u64, bool),
+    /// It is a collection of the standard library, whose items are as stored as itself.
+    lends: bool,
+}
+
+fn in_variant(variant: &str, hash: u64) -> Hashed {
+    Hashed { hash: mix(1, mix(text_hash(variant), hash)), kind: Kind::Compound }
+}
+
+impl Parts<'_> {
+    fn add(&mut self, hash: u64) {
+        self.hash =
+            if self.has_order { append(self.hash, hash) } else { self.hash.wrapping_add(mix(1, hash)) };
+    }
+
+    fn item(&self, item: &(impl Serialize + ?Sized)) -> Result<Hashed, Error> {
+        Hasher { is_stored: self.inner.is_stored && self.lends, ..self.inner }.lent(item)
+    }
+
+    fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
+        // No field can have this type, so it is a tag.
+        self.inner.is_buffered |= type_name::<T>() == "str";
+        let value =
+            Hasher { field: name, ..self.inner }.nested(value).map_err(|error| error.in_field(name))?;
+        if name == JSON_NUMBER {
+            self.hash = value.hash;
+        } else if value.hash != 0 {
+            self.add(mix(text_hash(name), value.hash));
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<Hashed, Error> {
+        let whole = Hashed { hash: self.hash, kind: Kind::Compound };
+        Ok(self.variant.map_or(whole, |variant| in_variant(variant, self.hash)))
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method(self, number: $type) -> Result<Hashed, Error> {
+            Ok(integer(i128::from(number).cast_unsigned()))
+        }
+    )*};
+}
+
+impl<'a> ser::Serializer for Hasher<'a> {
+    type Ok = Hashed;
+    type Error = Error;
+    type SerializeSeq = Parts<'a>;
+    type SerializeTuple = Parts<'a>;
+    type SerializeTupleStruct = Parts<'a>;
+    type SerializeTupleVariant = Parts<'a>;
+    type SerializeMap = Parts<'a>;
+    type SerializeStruct = Parts<'a>;
+    type SerializeStructVariant = Parts<'a>;
+
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64, serialize_bool: bool);
+
+    fn serialize_u128(self, number: u128) -> Result<Hashed, Error> {
+        Ok(integer(number))
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<Hashed, Error> {
+        Ok(self.float(number.into()))
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<Hashed, Error> {
+        Ok(self.float(number))
+    }
+
+    fn serialize_char(self, letter: char) -> Result<Hashed, Error> {
+        Ok(text(letter.encode_utf8(&mut [0; 4])))
+    }
+
+    fn serialize_str(self, value: &str) -> Result<Hashed, Error> {
+        Ok(if self.field == JSON_NUMBER { self.json_number(value) } else { text(value) })
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<Hashed, Error> {
+        let mut parts = self.parts(None, true)?;
+        bytes.iter().for_each(|byte| parts.add(integer((*byte).into()).hash));
+        parts.finish()
+    }
+
+    fn serialize_none(self) -> Result<Hashed, Error> {
+        Ok(NULL)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
+        // Options alone can nest without an end too.
+        let inner = if self.is_some { self.deeper() } else { self };
+        let value = Hasher { is_some: true, ..inner }.nested(value)?;
+        if value.kind != Kind::Null {
+            return Ok(value);
+        }
+        self.pass.needs(Form::Binary);
+        Ok(Hashed { hash: mix(2, value.hash), kind: Kind::Null })
+    }
+
+    fn serialize_unit(self) -> Result<Hashed, Error> {
+        Ok(NULL)
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<Hashed, Error> {
+        Ok(NULL)
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<Hashed, Error> {
+        Ok(text(variant))
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> Result<Hashed, Error> {
+        self.nested(value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<Hashed, Error> {
+        Ok(in_variant(variant, self.deeper().nested(value)?.hash))
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+        let has_order = self.is_stored && is_list(self.type_name);
+        Ok(Parts { lends: has_order, ..self.parts(None, has_order)? })
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Parts<'a>, Error> {
+        self.parts(None, true)
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+        self.parts(None, true)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Error> {
+        self.parts(Some(variant), true)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>, Error> {
+        Ok(Parts { lends: is_map(self.type_name), ..self.parts(None, false)? })
+    }
+
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Error> {
+        self.parts(None, false)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Error> {
+        self.parts(Some(variant), false)
+    }
+}
+
+macro_rules! parts {
+    ($($trait:ident { $($methods:tt)* })*) => {$(
+        impl ser::$trait for Parts<'_> {
+            type Ok = Hashed;
+            type Error = Error;
+
+            $($methods)*
+
+            fn end(self) -> Result<Hashed, Error> {
+                self.finish()
+            }
+        }
+    )*};
+    (tuples: $($trait:ident::$method:ident),*) => {
+        parts!($($trait {
+            fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
+                self.inner.nested(item).map(|item| self.add(item.hash))
+            }
+        })*);
+    };
+    (structs: $($trait:ident),*) => {
+        parts!($($trait {
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
+                self.field(name, value)
+            }
+        })*);
+    };
+}
+
+parts!(tuples: SerializeTuple::serialize_element, SerializeTupleStruct::serialize_field);
+parts!(tuples: SerializeTupleVariant::serialize_field);
+parts!(structs: SerializeStruct, SerializeStructVariant);
+parts!(SerializeSeq {
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
+        self.item(item).map(|item| self.add(item.hash))
+    }
+});
+parts!(SerializeMap {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        // A struct with `#[serde(flatten)]` comes as a map.
+        let (key, is_field) = (self.item(key)?, type_name::<T>() == "str");
+        match key.kind {
+            Kind::Null | Kind::Compound => self.inner.pass.needs(Form::Binary),
+            Kind::Scalar if self.inner.is_buffered => self.inner.pass.needs(Form::Doubtful),
+            Kind::Scalar | Kind::Text => {}
+        }
+        self.inner.is_buffered |= is_field;
+        self.key = (key.hash, is_field);
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        let (key, is_field) = self.key;
+        let value = if is_field { self.inner.nested(value)? } else { self.item(value)? };
+        if value.hash != 0 || !is_field {
+            self.add(mix(key, value.hash));
+        }
+        Ok(())
+    }
+});

@@ -1,0 +1,211 @@
+//! What [`json_state!`](crate::json_state) saves, loads and checks [V7-60].
+//!
+//! A state is saved as JSON whenever that gives it back, so that release 1.1.0 can load it. Any other state is saved as CBOR.
+//! The macro passes in what is needed of `serde_json`, for the reason that [`json`](super::json) gives.
+
+mod digest;
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
+use std::{fmt, panic, thread};
+
+use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+use serde::de::DeserializeOwned;
+use serde::{Deserializer, Serialize};
+
+use self::digest::{Form, Survey};
+use super::StoreResult;
+
+/// See [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 had scheme 0.
+pub const SCHEME: u32 = 1;
+
+/// Begins a state in CBOR. Its depth follows.
+const MAGIC: &[u8; 8] = b"RSLCBOR1";
+/// The deepest state that is saved. The state's own `drop` has to get by with an ordinary stack, so more would not be safe.
+const MAX_DEPTH: u32 = 4096;
+/// The deepest value that `serde_json` reads. An ordinary stack is enough for it.
+const JSON_DEPTH: u32 = 127;
+const STACK_PER_LEVEL: usize = 32 << 10;
+/// A larger initial state is not checked at the start, because it would be held three times.
+const MAX_CHECKED: usize = 1 << 20;
+
+/// The calls of `serde_json` for one type.
+#[derive(Debug)]
+pub struct Json<T> {
+    /// Writes a value.
+    pub write: fn(&mut BufWriter<&mut dyn Write>, &T) -> io::Result<()>,
+    /// Reads a new value.
+    pub parse: fn(&[u8]) -> io::Result<T>,
+    /// Reads a value with [`read_into`].
+    pub read: fn(BufReader<&mut dyn Read>, &mut T) -> io::Result<()>,
+}
+
+#[derive(Debug)]
+struct Error {
+    why: String,
+    /// The outermost fields that lead to the cause.
+    fields: Vec<&'static str>,
+}
+
+impl Error {
+    fn in_field(mut self, name: &'static str) -> Error {
+        self.fields.insert(0, name);
+        self.fields.truncate(4);
+        self
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.fields.is_empty() {
+            write!(f, "in the field `{}`: ", self.fields.join("."))?;
+        }
+        f.write_str(&self.why)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl serde::ser::Error for Error {
+    fn custom<T: fmt::Display>(why: T) -> Error {
+        Error { why: why.to_string(), fields: Vec::new() }
+    }
+}
+
+impl serde::de::Error for Error {
+    fn custom<T: fmt::Display>(why: T) -> Error {
+        serde::ser::Error::custom(why)
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        serde::ser::Error::custom(error)
+    }
+}
+
+/// Runs a recursion of this depth on a thread whose stack is large enough.
+fn with_stack<R: Send>(depth: u32, body: impl FnOnce() -> Result<R, Error> + Send) -> io::Result<R> {
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().name("rsl deep state".to_owned());
+        let worker = builder.stack_size(depth as usize * STACK_PER_LEVEL).spawn_scoped(scope, body)?;
+        worker.join().unwrap_or_else(|cause| panic::resume_unwind(cause)).map_err(io::Error::other)
+    })
+}
+
+fn survey(state: &(impl Serialize + Sync)) -> io::Result<Survey> {
+    match Survey::of(state, JSON_DEPTH).map_err(io::Error::other)? {
+        shallow if shallow.too_deep.is_none() => Ok(shallow),
+        _ => with_stack(MAX_DEPTH, || Survey::of(state, MAX_DEPTH)),
+    }
+}
+
+/// The digest of a state. It leaves out what is too deep to be saved.
+///
+/// # Errors
+/// When its `Serialize` fails.
+pub fn digest(state: &(impl Serialize + Sync)) -> StoreResult<u64> {
+    Ok(survey(state)?.hash)
+}
+
+/// Writes a state.
+///
+/// # Errors
+/// When it is too deep, or its `Serialize` or the writer fails.
+pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>) -> io::Result<()> {
+    let Survey { form, depth, too_deep, .. } = survey(state)?;
+    if let Some(field) = too_deep {
+        return Err(io::Error::other(format!(
+            "the field `{field}` is nested more than {MAX_DEPTH} levels deep: keep its nodes in a map, and let them name each other by key"
+        )));
+    }
+    let mut into = BufWriter::new(into);
+    if depth <= JSON_DEPTH && (form == Form::Json || (form == Form::Doubtful && is_read_back(state, json))) {
+        (json.write)(&mut into, state)?;
+        return into.flush();
+    }
+    into.write_all(MAGIC)?;
+    into.write_u32::<LE>(depth)?;
+    if depth <= JSON_DEPTH {
+        write::write(state, &mut into).map_err(io::Error::other)?;
+    } else {
+        // The writer cannot move to another thread.
+        let mut bytes = Vec::new();
+        with_stack(depth, || write::write(state, &mut bytes))?;
+        into.write_all(&bytes)?;
+    }
+    into.flush()
+}
+
+fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
+    let mut bytes = Vec::new();
+    let written = (json.write)(&mut BufWriter::new(&mut bytes), state);
+    written.is_ok() && (json.parse)(&bytes).is_ok()
+}
+
+/// Replaces the saved fields of a state. Those with `#[serde(skip)]` keep their values.
+///
+/// # Errors
+/// Those of its `Deserialize`.
+pub fn read_into<'de, T: DeserializeOwned, D: Deserializer<'de>>(
+    from: D,
+    state: &mut T,
+) -> Result<(), D::Error> {
+    T::deserialize_in_place(from, state)
+}
+
+/// Reads what [`save`] has written.
+///
+/// # Errors
+/// When the bytes are no such state.
+pub fn load<T: DeserializeOwned + Send>(
+    state: &mut T,
+    from: &mut dyn Read,
+    json: &Json<T>,
+) -> io::Result<()> {
+    let mut from = BufReader::new(from);
+    if from.fill_buf()?.first() != MAGIC.first() {
+        return (json.read)(from, state);
+    }
+    let mut magic = [0; MAGIC.len()];
+    from.read_exact(&mut magic)?;
+    let depth = from.read_u32::<LE>()?;
+    if magic != *MAGIC || depth > MAX_DEPTH {
+        return Err(io::Error::other(
+            "the state was not saved by `json_state!`, or by that of a later release",
+        ));
+    } else if depth <= JSON_DEPTH {
+        return read::read(&mut from, depth, state).map_err(io::Error::other);
+    }
+    let mut bytes = Vec::new();
+    from.read_to_end(&mut bytes)?;
+    with_stack(depth, || read::read(&bytes[..], depth, state))
+}
+
+/// Why no checkpoint of this type can ever be loaded, as far as its initial state shows that.
+pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
+    let (mut bytes, mut cure) = (vec![0; MAX_CHECKED], "repair its `Serialize`");
+    let mut check = || {
+        let mut rest = &mut bytes[..];
+        let saved = save(initial, &mut rest, json);
+        let length = MAX_CHECKED - rest.len();
+        if length == MAX_CHECKED || bytes.starts_with(MAGIC) {
+            return Ok(());
+        }
+        saved?;
+        cure = "let `Deserialize` read all that `Serialize` writes, and give a field that is not written `#[serde(default)]`";
+        if survey(&(json.parse)(&bytes[..length])?)?.hash == survey(initial)?.hash {
+            Ok(())
+        } else {
+            Err(io::Error::other("it comes back as another value"))
+        }
+    };
+    let why = check().err()?;
+    Some(format!(
+        "`json_state!` cannot save and load the initial {}: {why}. No checkpoint will work, so {cure} (see docs/TYPES.md#rust)",
+        std::any::type_name::<T>()
+    ))
+}

@@ -1,0 +1,190 @@
+//! Reads the CBOR that [`write`](super::write) has written.
+
+use std::io::Read;
+
+use ciborium_ll::{Decoder, Header, simple, tag};
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, Visitor};
+
+use super::write::SOME;
+use super::{Error, read_into};
+
+/// Begins the names of the types that `serde_json` writes as a struct, and asks for as a newtype.
+const OF_SERDE_JSON: &str = "$serde_json::private::";
+
+/// `depth` is that of the state.
+pub(super) fn read(from: impl Read, depth: u32, state: &mut impl DeserializeOwned) -> Result<(), Error> {
+    let mut reader = Reader { from, next: None, bytes: Vec::new(), levels_left: depth + 1 };
+    read_into(&mut reader, state)?;
+    if reader.from.read(&mut [0])? > 0 {
+        Err(Error::custom("further bytes follow the state"))
+    } else {
+        Ok(())
+    }
+}
+
+struct Reader<R> {
+    from: R,
+    /// A header that was read ahead.
+    next: Option<Header>,
+    /// The content of the last text.
+    bytes: Vec<u8>,
+    levels_left: u32,
+}
+
+fn damaged() -> Error {
+    Error::custom("the state is damaged, or was saved by a later release")
+}
+
+impl<R: Read> Reader<R> {
+    fn pull(&mut self) -> Result<Header, Error> {
+        match self.next.take().map_or_else(|| Decoder::from(&mut self.from).pull(), Ok) {
+            Ok(header) => Ok(header),
+            Err(ciborium_ll::Error::Io(error)) => Err(error.into()),
+            Err(ciborium_ll::Error::Syntax(_)) => Err(damaged()),
+        }
+    }
+
+    /// Takes the next header if it is this one.
+    fn takes(&mut self, wanted: Header) -> Result<bool, Error> {
+        self.next = Some(self.pull()?).filter(|header| *header != wanted);
+        Ok(self.next.is_none())
+    }
+
+    /// The buffer grows as bytes arrive, so that a wrong length reserves no memory.
+    fn content(&mut self, length: usize) -> Result<&[u8], Error> {
+        self.bytes.clear();
+        let read = (&mut self.from).take(length as u64).read_to_end(&mut self.bytes)?;
+        if read == length { Ok(&self.bytes) } else { Err(damaged()) }
+    }
+
+    fn text(&mut self, length: usize) -> Result<&str, Error> {
+        str::from_utf8(self.content(length)?).map_err(|_| damaged())
+    }
+
+    fn wide(&mut self) -> Result<u128, Error> {
+        let Header::Bytes(Some(length)) = self.pull()? else { return Err(damaged()) };
+        self.content(length)?.try_into().map(u128::from_be_bytes).map_err(|_| damaged())
+    }
+
+    fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+        self.levels_left = self.levels_left.checked_sub(1).ok_or_else(damaged)?;
+        let value = read(self)?;
+        self.levels_left += 1;
+        Ok(value)
+    }
+
+    /// Reads a list or a map up to its end, which the visitor of a tuple does not ask for.
+    fn parts<T>(&mut self, visit: impl FnOnce(&mut Parts<'_, R>) -> Result<T, Error>) -> Result<T, Error> {
+        self.nested(|reader| {
+            let mut parts = Parts { reader, has_ended: false };
+            let value = visit(&mut parts)?;
+            if parts.has_next()? {
+                Err(Error::custom("a list has more items than its type"))
+            } else {
+                Ok(value)
+            }
+        })
+    }
+}
+
+struct Parts<'a, R> {
+    reader: &'a mut Reader<R>,
+    has_ended: bool,
+}
+
+impl<R: Read> Parts<'_, R> {
+    fn has_next(&mut self) -> Result<bool, Error> {
+        self.has_ended = self.has_ended || self.reader.takes(Header::Break)?;
+        Ok(!self.has_ended)
+    }
+}
+
+impl<'de, R: Read> de::SeqAccess<'de> for Parts<'_, R> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        self.has_next()?.then(|| seed.deserialize(&mut *self.reader)).transpose()
+    }
+}
+
+impl<'de, R: Read> de::MapAccess<'de> for Parts<'_, R> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        seed.deserialize(&mut *self.reader)
+    }
+}
+
+impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.pull()? {
+            Header::Positive(number) => visitor.visit_u64(number),
+            Header::Negative(bits) => match i64::try_from(bits) {
+                Ok(bits) => visitor.visit_i64(!bits),
+                Err(_) => visitor.visit_i128(!i128::from(bits)),
+            },
+            Header::Tag(tag::BIGPOS) => visitor.visit_u128(self.wide()?),
+            Header::Tag(tag::BIGNEG) => visitor.visit_i128(!self.wide()?.cast_signed()),
+            Header::Tag(SOME) => self.nested(|reader| visitor.visit_some(reader)),
+            Header::Float(number) => visitor.visit_f64(number),
+            Header::Simple(value @ (simple::FALSE | simple::TRUE)) => {
+                visitor.visit_bool(value == simple::TRUE)
+            }
+            Header::Simple(simple::NULL) => visitor.visit_unit(),
+            Header::Text(Some(length)) => visitor.visit_str(self.text(length)?),
+            Header::Array(None) => self.parts(|parts| visitor.visit_seq(parts)),
+            Header::Map(None) => self.parts(|parts| visitor.visit_map(parts)),
+            _ => Err(damaged()),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.takes(Header::Simple(simple::NULL))? {
+            visitor.visit_none()
+        } else if self.takes(Header::Tag(SOME))? {
+            self.nested(|reader| visitor.visit_some(reader))
+        } else {
+            visitor.visit_some(self)
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if name.starts_with(OF_SERDE_JSON) {
+            self.deserialize_any(visitor)
+        } else {
+            visitor.visit_newtype_struct(self)
+        }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        match self.pull()? {
+            Header::Text(Some(length)) => visitor.visit_enum(StrDeserializer::new(self.text(length)?)),
+            Header::Map(None) => self.parts(|parts| visitor.visit_enum(MapAccessDeserializer::new(parts))),
+            other => {
+                self.next = Some(other);
+                self.deserialize_any(visitor)
+            }
+        }
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map
+        struct identifier ignored_any
+    }
+}

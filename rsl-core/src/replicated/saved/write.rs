@@ -1,0 +1,218 @@
+//! Writes a state as CBOR, in the shape that it would have in JSON.
+//!
+//! `ciborium` has a serializer of its own. Like JSON, that writes `Some(None)` as `None`, so only its lower layer is used.
+
+use std::io::Write;
+
+use ciborium_ll::{Encoder, Header, simple, tag};
+use serde::ser::{self, Serialize};
+
+use super::Error;
+
+/// Stands before a `null` for each `Some` around it. The registry of CBOR has this tag for "indirection".
+pub(super) const SOME: u64 = 22_098;
+
+pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
+    state.serialize(&mut Writer { encoder: Encoder::from(into), somes: 0 })
+}
+
+struct Writer<W: Write> {
+    encoder: Encoder<W>,
+    /// The number of options that directly enclose the next value.
+    somes: usize,
+}
+
+/// A list or a map. `ends` counts those that end with it.
+struct Parts<'a, W: Write> {
+    writer: &'a mut Writer<W>,
+    ends: usize,
+}
+
+impl<W: Write> Writer<W> {
+    fn put(&mut self, header: Header) -> Result<(), Error> {
+        self.somes = 0;
+        Ok(self.encoder.push(header)?)
+    }
+
+    fn text(&mut self, text: &str) -> Result<(), Error> {
+        self.somes = 0;
+        Ok(self.encoder.text(text, None)?)
+    }
+
+    fn integer(&mut self, is_negative: bool, bits: u128) -> Result<(), Error> {
+        if let Ok(bits) = u64::try_from(bits) {
+            return self.put(if is_negative { Header::Negative(bits) } else { Header::Positive(bits) });
+        }
+        self.put(Header::Tag(if is_negative { tag::BIGNEG } else { tag::BIGPOS }))?;
+        Ok(self.encoder.bytes(&bits.to_be_bytes(), None)?)
+    }
+
+    fn begin(&mut self, variant: Option<&str>, header: Header) -> Result<Parts<'_, W>, Error> {
+        if let Some(variant) = variant {
+            self.put(Header::Map(None))?;
+            self.text(variant)?;
+        }
+        self.put(header)?;
+        Ok(Parts { writer: self, ends: 1 + usize::from(variant.is_some()) })
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method(self, number: $type) -> Result<(), Error> {
+            let number = i128::from(number);
+            self.integer(number < 0, (if number < 0 { !number } else { number }).cast_unsigned())
+        }
+    )*};
+}
+
+impl<'a, W: Write> ser::Serializer for &'a mut Writer<W> {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Parts<'a, W>;
+    type SerializeTuple = Parts<'a, W>;
+    type SerializeTupleStruct = Parts<'a, W>;
+    type SerializeTupleVariant = Parts<'a, W>;
+    type SerializeMap = Parts<'a, W>;
+    type SerializeStruct = Parts<'a, W>;
+    type SerializeStructVariant = Parts<'a, W>;
+
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128);
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
+
+    fn serialize_u128(self, number: u128) -> Result<(), Error> {
+        self.integer(false, number)
+    }
+
+    fn serialize_bool(self, is_true: bool) -> Result<(), Error> {
+        self.put(Header::Simple(if is_true { simple::TRUE } else { simple::FALSE }))
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<(), Error> {
+        self.put(Header::Float(number.into()))
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<(), Error> {
+        self.put(Header::Float(number))
+    }
+
+    fn serialize_char(self, letter: char) -> Result<(), Error> {
+        self.text(letter.encode_utf8(&mut [0; 4]))
+    }
+
+    fn serialize_str(self, text: &str) -> Result<(), Error> {
+        self.text(text)
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<(), Error> {
+        self.collect_seq(bytes)
+    }
+
+    fn serialize_none(self) -> Result<(), Error> {
+        (0..self.somes).try_for_each(|_| self.encoder.push(Header::Tag(SOME)))?;
+        self.put(Header::Simple(simple::NULL))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        self.somes += 1;
+        value.serialize(self)
+    }
+
+    fn serialize_unit(self) -> Result<(), Error> {
+        self.serialize_none()
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Error> {
+        self.serialize_none()
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<(), Error> {
+        self.text(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
+        self.collect_map([(variant, value)])
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a, W>, Error> {
+        self.begin(None, Header::Array(None))
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Parts<'a, W>, Error> {
+        self.begin(None, Header::Array(None))
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a, W>, Error> {
+        self.begin(None, Header::Array(None))
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a, W>, Error> {
+        self.begin(Some(variant), Header::Array(None))
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a, W>, Error> {
+        self.begin(None, Header::Map(None))
+    }
+
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Parts<'a, W>, Error> {
+        self.begin(None, Header::Map(None))
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a, W>, Error> {
+        self.begin(Some(variant), Header::Map(None))
+    }
+}
+
+macro_rules! parts {
+    ($($trait:ident: $($method:ident($($name:ident)?)),+;)*) => {$(
+        impl<W: Write> ser::$trait for Parts<'_, W> {
+            type Ok = ();
+            type Error = Error;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Result<(), Error> {
+                $(self.writer.text($name)?;)?
+                value.serialize(&mut *self.writer)
+            })+
+
+            fn end(self) -> Result<(), Error> {
+                (0..self.ends).try_for_each(|_| self.writer.put(Header::Break))
+            }
+        }
+    )*};
+}
+
+parts! {
+    SerializeSeq: serialize_element();
+    SerializeTuple: serialize_element();
+    SerializeTupleStruct: serialize_field();
+    SerializeTupleVariant: serialize_field();
+    SerializeMap: serialize_key(), serialize_value();
+    SerializeStruct: serialize_field(name);
+    SerializeStructVariant: serialize_field(name);
+}
