@@ -168,6 +168,8 @@ static class TypeTests
         await using var member = await Replicated.StartAsync<Careless>(place.Alone());
         Equal(1, await member.WriteAsync(0L));
         await member.CheckpointAsync();
+        await member.WriteAsync(1L);
+        Contains("cannot save System.Text.StringBuilder", (await Fails(Failure.Failed, () => member.CheckpointAsync())).Message);
         Check(place.Log.Entries.Any(entry => entry.Level == Microsoft.Extensions.Logging.LogLevel.Critical && entry.Text.Contains("Careless.last, so a restart")));
         Contains("in Box`1.Value: its comparer", (await Throws<NotSupportedException>(() =>
             Task.FromResult(Copy(new SortedSet<int>(Comparer<int>.Create((one, other) => other - one)))))).Message);
@@ -386,6 +388,7 @@ static class TypeTests
 
         public long Apply(long command)
         {
+            Data = (command > 0 ? new() : null, null, null, null);
             log.Add(name);
             cache.Add(command);
             return ++last;

@@ -329,7 +329,7 @@ impl World<'_> {
             process.state.order.lock().stands_at_save() || process.node.difference().is_some()
         };
         let is_too_old = |process: &Process| {
-            process.state.failure().is_some() && known.build.version < self.checker.population.set_version()
+            process.state.failure().is_some_and(|why| why.starts_with("the set has version"))
         };
         let may_fail = may_fail
             || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))

@@ -175,7 +175,8 @@ impl<'a> Scratch<'a> {
     }
 
     /// Syncs the file, verifies every block, and renames the file durably to its final name [HARD-45] [HARD-50]
-    /// [HARD-363]. An existing file of that name stays if it verifies; otherwise it is replaced [STOR-49] [HARD-49].
+    /// [HARD-363]. An existing file of that name stays if it verifies, unless another build has saved it during an
+    /// upgrade. Otherwise it is replaced [STOR-49] [HARD-49] [V7-63].
     fn publish(mut self, decree: Decree, promised: Ballot) -> Result<CheckpointInfo, PublishError> {
         self.file.sync()?;
         let mut reader = CheckpointReader::new(Arc::clone(&self.file))?;
@@ -195,9 +196,15 @@ impl<'a> Scratch<'a> {
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
         // An unreadable or damaged file of this name is replaced: the new one is complete.
+        let is_withdrawn = || {
+            let existing =
+                CheckpointReader::open(&*self.directory.disk, &name).map(beginning).unwrap_or_default();
+            existing.starts_with(SAVED_BY)
+                && CheckpointReader::new(Arc::clone(&self.file)).is_ok_and(|new| beginning(new) != existing)
+        };
         let size = match verify(self.directory, decree) {
-            Ok(size) => size,
-            Err(_) => {
+            Ok(size) if !is_withdrawn() => size,
+            Ok(_) | Err(_) => {
                 let rename = || self.directory.disk.rename(&self.path, &name);
                 if bars_legacy { self.directory.guarded(rename) } else { rename() }?;
                 self.stays = true;
@@ -212,6 +219,17 @@ impl<'a> Scratch<'a> {
         }
         Ok(CheckpointInfo { decree, size })
     }
+}
+
+/// Begins a state that a build of a service has saved before the set had its version. That version follows [V7-63].
+pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
+
+/// As many bytes of a state as that mark has.
+fn beginning(state: CheckpointReader) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    // A state that cannot be read has no mark.
+    let _ = state.take(SAVED_BY.len() as u64 + 4).read_to_end(&mut bytes);
+    bytes
 }
 
 /// Verifies the complete checkpoint of `decree` under its final name. Returns the file's size.

@@ -103,8 +103,8 @@ use rsl_core_system::limits;
 
 pub use checkpoint_reader::{CheckpointError, CheckpointReader};
 pub use checkpoint_writer::{
-    CheckpointWriter, CopyRequest, NewCheckpoint, PublishError, TemporaryCheckpoint, UnpublishedCheckpoint,
-    copy_checkpoint,
+    CheckpointWriter, CopyRequest, NewCheckpoint, PublishError, SAVED_BY, TemporaryCheckpoint,
+    UnpublishedCheckpoint, copy_checkpoint,
 };
 pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};

@@ -4,13 +4,12 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::types::Decree;
+use rsl_core_storage::SAVED_BY;
 
 use super::{Clients, Position, Time};
 
 /// Precedes the clients in a checkpoint. Default rules are left out, so that earlier releases can read the checkpoint.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
-/// Begins a state that a build has saved before the set had its version. That version follows [V7-63].
-const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
 /// The part of the replicated state, outside the application, that decides how commands are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -116,11 +116,12 @@ impl LatestClock {
         // Every majority has a right clock.
         let latest = *clocks.get(quorum - 1).or(clocks.last())?;
         let earliest = clocks.iter().nth_back(quorum - 1);
-        if earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
+        // A replica that knows no other voters yet must not remember that it has agreed with itself.
+        if quorum > 1 && earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
             self.agreed = Some((latest, now));
         }
         let after = |known: Offset, lead: Duration| Offset(known.0 + lead.as_micros().cast_signed());
-        match self.agreed {
+        match self.agreed.filter(|_| quorum > 1) {
             Some((agreed, at)) => Some(latest.min(after(agreed, now.since(at) / MAX_GAIN))),
             None => {
                 let reached = Offset::of(of_set, now).max(*earliest.unwrap_or(&clocks[0]));
@@ -191,6 +192,7 @@ mod tests {
         let (clocks, of_set) = (vec![Offset(0), Offset(1 << 50)], Time((1 << 50) - 9000));
         assert_eq!(LatestClock::default().among(clocks, 2, of_set, Instant(0)), Some(Offset(1 << 50)));
         let mut latest = LatestClock::default();
+        assert_eq!([among(&mut latest, &[1], 1, 0), among(&mut latest, &[1, 100], 2, 0)], [1, 100]);
         assert_eq!(among(&mut latest, &[100, 100, 9000], 2, 0), 100);
         assert_eq!(among(&mut latest, &[100, 9000], 2, 80), 110);
         // A delayed report looks like a slow clock, and leaves no trace.

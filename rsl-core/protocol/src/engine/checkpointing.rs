@@ -264,7 +264,8 @@ impl Checkpointing {
         let by_time = !cx.settings.max_checkpoint_interval.is_zero();
         let saves =
             self.wanted_save(cx.now).is_some() && !self.is_saving() && !self.waits_for_turn(cx, subscription);
-        by_time || saves || cx.log.is_full()
+        // Uncommitted votes of an earlier term may have given the file a name that the next vote does not reach.
+        by_time || saves || (cx.log.is_full() && cx.log.may_start(cx.accepted.decree().next()))
     }
 
     /// Whether the vote for `decree` starts another log file [XFER-28].
