@@ -146,7 +146,12 @@ impl Machine {
     pub(super) fn digest_of(&self, saved: &mut dyn Read) -> Option<[u64; 4]> {
         match &self.application {
             Application::Ported(_) => App::load(saved).map(|app| app.digest()),
-            Application::Replicated(_) => digest_of_saved(saved, self.may_save_spoiled),
+            Application::Replicated(_) => {
+                // A set that needs a first checkpoint for its new members cannot wait for a digest. No older build loads it [V7-58] [V7-63].
+                let may_be_first =
+                    self.state.configuration.lock().number > 1 && self.restored_from.get() == Decree::ZERO;
+                digest_of_saved(saved, self.may_save_spoiled || may_be_first)
+            }
         }
     }
 

@@ -104,6 +104,11 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()
         let is_alone = replica.configuration().1.nodes.iter().filter(|node| node.is_voting()).count() == 1;
         if let Some(why) = replica.shared().service.failed_save(is_alone) {
             return Some(why);
+        } else if replica.shared().service.is_disputed() && !replica.shared().stored.is_on() {
+            return Some(
+                "an older and a newer build disagree about the state, until `rsl choose-state` settles that"
+                    .to_owned(),
+            );
         } else if status.copy_at.is_none() {
             replica.want_checkpoint(decree);
         }

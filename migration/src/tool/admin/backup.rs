@@ -12,7 +12,7 @@ use rsl_core::replica::{Copying, check_backup_path, write_backup, write_state_ba
 use rsl_core::storage::tools::Exactly;
 use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Answer, Request};
+use rsl_core::wire::admin::{Answer, Findings, Request};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
@@ -253,11 +253,19 @@ impl BackupArgs {
 
     fn newest(&self, set: &mut Set) -> Result<Contact, String> {
         let is_fit = |contact: &Contact| {
-            let is_named = self.checkpoint.on.is_none_or(|id| id == contact.id());
+            let is_wrong = |findings: Findings| {
+                findings.service.and_then(|report| report.state).is_some_and(|state| !state.is_sound)
+            };
+            let is_named = self
+                .checkpoint
+                .on
+                .map_or_else(|| !contact.findings().is_ok_and(is_wrong), |id| id == contact.id());
             is_named && contact.said.checkpoint > Decree::ZERO && contact.takes_commands().is_ok()
         };
         let newest =
             set.survey().into_values().flatten().filter(is_fit).max_by_key(|contact| contact.said.checkpoint);
-        newest.ok_or_else(|| "no member that takes commands from here has a checkpoint".to_owned())
+        newest.ok_or_else(|| {
+            "no member that takes commands from here has a checkpoint of a sound state".to_owned()
+        })
     }
 }

@@ -51,7 +51,9 @@ impl Survey {
 
     fn reports(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> + Clone {
         let working = self.found.iter().filter(|(_, findings)| !findings.has_stopped);
-        working.filter_map(|(id, findings)| Some((*id, findings.service.as_ref()?)))
+        let reports = working.filter_map(|(id, findings)| Some((*id, findings.service.as_ref()?)));
+        // A member in a dispute shows no digests.
+        reports.filter(|(_, report)| report.state.as_ref().is_none_or(|state| state.is_sound))
     }
 
     fn offers_digests(&self) -> bool {

@@ -1,6 +1,8 @@
 //! `rsl choose-state`, `rsl take-state` and `rsl reset-time`: repairs of a running service on `Replicated`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Findings, Request};
@@ -45,15 +47,31 @@ impl ChooseStateArgs {
                 "member {id} runs release 1.1.0 or an earlier one: use `rsl take-state` with `--from {id}` for each member that differs"
             )));
         }
+        let (own, mut answered) = (chosen.findings()?, BTreeMap::new());
+        for (other, contact) in set.survey() {
+            let Ok(findings) = contact.and_then(|contact| contact.findings()) else { continue };
+            answered.insert(other, Instant::now());
+            if binds(&own, &findings) == Some(false) && version(&findings) >= version(&own) {
+                return Err(line(format_args!(
+                    "member {other} computes its digest in another way, so it cannot be compared with member {id}: give both the same build, \
+                     or use `rsl take-state` with `--from {id}`"
+                )));
+            }
+        }
         // The member has the order before it takes any digest after this decree.
-        chosen.command(&Request::ChooseState)?;
         let after = chosen.again()?.said.accepted;
+        chosen.command(&Request::ChooseState)?;
+        let after = chosen.again().map_or(after, |chosen| chosen.said.accepted);
+        let mut choice = Choice { id, own, after, answered };
         let left = set.wait(set.timeout, |set| {
             // The order lasts only a few seconds, so that it ends with this command.
-            set.contact(id)
-                .and_then(|chosen| chosen.command(&Request::ChooseState))
-                .map_err(|why| line(format_args!("member {id}: {why}")))?;
-            Ok(remaining(set, id, after))
+            match set.contact(id).and_then(|chosen| chosen.command(&Request::ChooseState)) {
+                Ok(_) => Ok(choice.remaining(set)),
+                Err(why) if choice.may_restart(id) => {
+                    Ok(Step::Waits(line(format_args!("member {id}: {why}"))))
+                }
+                Err(why) => Err(line(format_args!("member {id}: {why}"))),
+            }
         })?;
         left.iter().for_each(|note| set.progress(note));
         let which = if left.is_empty() { "all members have" } else { "the set has" };
@@ -64,34 +82,66 @@ impl ChooseStateArgs {
     }
 }
 
-/// Done when every member that can has matched a digest after the decree `after`. Returns a line for each of the others.
-fn remaining(set: &mut Set, chosen: MemberId, after: Decree) -> Step<Vec<String>> {
-    let all = set
-        .survey()
-        .into_iter()
-        .map(|(id, contact)| (id, contact.and_then(|contact| Ok((contact.findings()?, contact)))));
-    let (all, mut left) = (Vec::from_iter(all), Vec::new());
-    let newest = all.iter().find_map(|(id, found)| found.as_ref().ok().filter(|_| *id == chosen));
-    let Some(newest) = newest.map(|(findings, _)| version(findings)) else {
-        return Step::Waits(line(format_args!("member {chosen} does not answer")));
-    };
-    for (id, found) in &all {
-        match found {
-            Ok((findings, _)) if matched(findings) > Some(after) => {}
-            Ok((findings, _)) if findings.has_stopped && version(findings) < newest => left.push(line(format_args!(
-                "member {id} runs an older build, which cannot load that state: upgrade it, and repeat the command if it still differs"
-            ))),
-            Ok((findings, contact)) if findings.has_stopped && contact.is_before_1_2() => {
-                left.push(line(format_args!("member {id} runs an earlier release, and needs `rsl take-state`")));
-            }
-            Ok((_, contact)) if contact.said.unready.is_empty() => {
-                return Step::Waits(line(format_args!("member {id} has yet to confirm and save the state")));
-            }
-            Ok((_, contact)) => return Step::Waits(line(format_args!("member {id}: {}", contact.said.unready))),
-            Err(why) => left.push(line(format_args!("member {id} is not compared, and stops serving if it differs: {why}"))),
-        }
+/// Whether a digest of the chosen member judges another member. `None` if that one runs an earlier release.
+fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
+    let (own, theirs) = (chosen.service.as_ref()?.state.as_ref()?, other.service.as_ref()?.state.as_ref()?);
+    Some(
+        own.digest_scheme == theirs.digest_scheme
+            && (theirs.digest_since..=version(other)).contains(&own.digest_since),
+    )
+}
+
+/// A choice that is being carried out.
+struct Choice {
+    id: MemberId,
+    own: Findings,
+    /// A digest after this decree is that of the chosen member.
+    after: Decree,
+    /// When each member has last answered.
+    answered: BTreeMap<MemberId, Instant>,
+}
+
+impl Choice {
+    /// A member restarts in place for its repair, and is silent meanwhile.
+    fn may_restart(&self, id: MemberId) -> bool {
+        self.answered.get(&id).is_some_and(|at| at.elapsed() < Duration::from_secs(15))
     }
-    Step::Done(left)
+
+    /// Done when every member that can has matched such a digest. Returns a line for each of the others.
+    fn remaining(&mut self, set: &mut Set) -> Step<Vec<String>> {
+        let (mut left, mut waits) = (Vec::new(), None);
+        for (id, contact) in set.survey() {
+            let found = contact.and_then(|contact| Ok((contact.findings()?, contact)));
+            self.answered.extend(found.is_ok().then(|| (id, Instant::now())));
+            let is_older = |findings| version(findings) < version(&self.own);
+            match &found {
+                Ok((findings, contact)) if contact.is_before_1_2() => left.push(line(format_args!(
+                    "member {id} runs an earlier release, and needs `rsl take-state` if it differs{}",
+                    if findings.has_stopped { ", as it does" } else { "" }
+                ))),
+                Ok((findings, _))
+                    if is_older(findings)
+                        && (findings.has_stopped || binds(&self.own, findings) == Some(false)) =>
+                {
+                    left.push(line(format_args!(
+                        "member {id} runs an older build, which cannot take that state: upgrade it, and repeat the command if it still differs"
+                    )));
+                }
+                Ok((findings, _)) if matched(findings) > Some(self.after) => {}
+                Ok((_, contact)) if contact.said.unready.is_empty() => {
+                    waits = Some(line(format_args!("member {id} has yet to confirm and save the state")));
+                }
+                Ok((_, contact)) => waits = Some(line(format_args!("member {id}: {}", contact.said.unready))),
+                Err(why) if id == self.id || self.may_restart(id) => {
+                    waits = Some(line(format_args!("member {id}: {why}")))
+                }
+                Err(why) => left.push(line(format_args!(
+                    "member {id} is not compared, and stops serving if it differs: {why}"
+                ))),
+            }
+        }
+        waits.map_or(Step::Done(left), Step::Waits)
+    }
 }
 
 /// Make a member give up its state and take that of another member.

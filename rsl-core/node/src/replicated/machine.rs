@@ -19,7 +19,10 @@ use super::rules::TooOld;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
-use crate::shared::{Agreement, MAX_DIGESTS, MIN_DIGEST_PAUSE, ServiceState};
+use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, ServiceState};
+
+/// A store takes a digest of this duration a second time when its set becomes idle.
+const QUICK_DIGEST: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS_PER_RELEASE: u32 = 128;
@@ -207,10 +210,32 @@ impl<A: Application> Core<A> {
         drop(state);
         callers.release();
         callers.applied(decree);
+        if self.is_on_disk() && head.has_records && head.only_records {
+            self.keep_covering_digest(host, &service)?;
+        }
         if self.is_on_disk() && self.state.read().is_sync_due(host) {
             self.state.write().stored_position(host)?;
         }
         Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
+    }
+
+    /// Notes in a store that it still has a digest of the log, so that its next start can check it. An application may change its state in
+    /// any batch, even in the one with the record, so that needs another digest [V7-58].
+    fn keep_covering_digest(&self, host: &impl Host, service: &ServiceState) -> io::Result<()> {
+        let covering = {
+            let applied = service.applied.lock();
+            applied
+                .agreement
+                .covering(applied.changed_at, applied.decree)
+                .filter(|_| applied.digest_took <= QUICK_DIGEST)
+        };
+        let still_holds = |record: &DigestRecord| {
+            caught(|| self.state.read().application.digest()).is_ok_and(|digest| digest == record.digest)
+        };
+        match covering.filter(still_holds) {
+            Some(record) => self.state.write().store_covering(record, host, &self.clients.read()),
+            None => Ok(()),
+        }
     }
 
     /// Passes a batch to the application. If a command fails, both the error and a note in the directory name it [V7-52].
@@ -466,8 +491,7 @@ fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service:
             service.has_news.store(true, Ordering::Relaxed);
         }
     }
-    let changed_at = if head.only_records { applied.changed_at } else { state.decree.next() };
-    let verdict = applied.agreement.to_store(state.rules.version, changed_at, state.decree);
+    let verdict = applied.agreement.to_store(state.rules.version);
     if let Some(stored) = state.stored_verdict() {
         *stored = verdict;
     }

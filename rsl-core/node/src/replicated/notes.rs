@@ -17,7 +17,7 @@ use super::{DigestRecord, RequestId, Rules, load_head};
 use crate::shared::StoredVerdict;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
-/// Replaces that while the state contradicts a digest, so that an earlier release refuses the store instead of serving it [V7-58].
+/// Replaces that while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].
 const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
 /// The length of note 0 without its verdict.
 const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
@@ -72,11 +72,14 @@ fn unreadable_head() -> io::Error {
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     let (applied_by, record) =
         head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
-    let (record, is_contradicted) = (DigestRecord::decode(record), head.starts_with(CONTRADICTED));
+    // A record has a multiple of four bytes. One more says that the state has contradicted it.
+    let (record, mark) = record.split_at(record.len() & !3);
+    let (record, is_certain) = (DigestRecord::decode(record), head.starts_with(CONTRADICTED));
+    let is_contradicted = is_certain || !mark.is_empty();
     if is_contradicted && record.is_none() {
         return Err(unreadable_head());
     }
-    Ok(StoredVerdict { applied_by: u32::from_le_bytes(*applied_by), record, is_contradicted })
+    Ok(StoredVerdict { applied_by: u32::from_le_bytes(*applied_by), record, is_contradicted, is_certain })
 }
 
 /// The position of a store. An empty store has no notes, whereas a note 0 of zeroes marks an unfinished load.
@@ -145,12 +148,13 @@ impl Notebook {
             (self.last, self.later) = (self.last + 1, self.later + answers.len());
             notes.push((self.last, answers));
         }
-        let magic = if self.verdict.is_contradicted { CONTRADICTED } else { MAGIC };
+        let magic = if self.verdict.is_certain { CONTRADICTED } else { MAGIC };
         let mut head =
             [&magic[..], &position.encode(), &time.0.to_le_bytes(), &self.last.to_le_bytes()].concat();
         if self.verdict != StoredVerdict::default() {
             head.extend(self.verdict.applied_by.to_le_bytes());
             head.extend(self.verdict.record.map(DigestRecord::encode).unwrap_or_default());
+            head.extend(self.verdict.is_contradicted.then_some(1));
         }
         notes.push((0, head));
         Notes(notes)
@@ -186,9 +190,10 @@ mod tests {
     fn a_verdict_is_stored_with_the_position() {
         let record = Some(DigestRecord { decree: Decree(4), digest: 5, ..DigestRecord::default() });
         for (verdict, magic) in [
-            (StoredVerdict { applied_by: 2, record: None, is_contradicted: false }, MAGIC),
-            (StoredVerdict { applied_by: 0, record, is_contradicted: false }, MAGIC),
-            (StoredVerdict { applied_by: 2, record, is_contradicted: true }, CONTRADICTED),
+            (StoredVerdict { applied_by: 2, ..StoredVerdict::default() }, MAGIC),
+            (StoredVerdict { record, ..StoredVerdict::default() }, MAGIC),
+            (StoredVerdict { record, is_contradicted: true, ..StoredVerdict::default() }, MAGIC),
+            (StoredVerdict { applied_by: 2, record, is_contradicted: true, is_certain: true }, CONTRADICTED),
         ] {
             let (mut notebook, position) =
                 (Notebook { verdict, ..Notebook::default() }, StoredPosition::default());
@@ -201,7 +206,7 @@ mod tests {
             ));
             assert!(store[&0].starts_with(magic));
             assert_eq!(Notebook::read(&|key| Ok(store.get(&key).cloned())).unwrap().0.verdict, verdict);
-            assert_eq!(read_verdict(&store[&0][..HEAD_LEN]).is_err(), verdict.is_contradicted);
+            assert_eq!(read_verdict(&store[&0][..HEAD_LEN]).is_err(), verdict.is_certain);
         }
     }
 

@@ -15,7 +15,7 @@ use super::rules::{TooOld, load_head_as};
 use super::{
     Application, Batch, Clients, Done, Fingerprint, Host, Notebook, Notes, Position, Rules, Time, read_head,
 };
-use crate::shared::{StoredVerdict, Traits};
+use crate::shared::{DigestRecord, StoredVerdict, Traits};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -137,6 +137,24 @@ impl<A: Application> State<A> {
     /// What a state on disk keeps of the digests in the log. The next batch stores it.
     pub(super) fn stored_verdict(&mut self) -> Option<&mut StoredVerdict> {
         self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
+    }
+
+    /// Stores a digest of the log that the state has as it is.
+    pub(super) fn store_covering(
+        &mut self,
+        record: DigestRecord,
+        host: &impl Host,
+        clients: &Clients,
+    ) -> io::Result<()> {
+        let (Some((notebook, synced)), Some(store)) = (&mut self.notebook, self.application.as_store())
+        else {
+            return Ok(());
+        };
+        notebook.verdict.record = Some(record);
+        let position = StoredPosition { set: host.set_identity(), decree: self.decree };
+        store.sync(notebook.notes(position, self.time, &self.rules, clients))?;
+        *synced = host.now();
+        Ok(())
     }
 
     pub(super) fn is_sync_due(&self, host: &impl Host) -> bool {

@@ -101,6 +101,8 @@ pub(crate) struct StoredVerdict {
     /// The digest that the state has contradicted, or else one that no later batch has outdated.
     pub(crate) record: Option<DigestRecord>,
     pub(crate) is_contradicted: bool,
+    /// See [`Agreement::is_certain`].
+    pub(crate) is_certain: bool,
 }
 
 /// How the state compares with the digests in the log since it was loaded.
@@ -120,6 +122,9 @@ pub(crate) struct Agreement {
     /// The newest decree at which the state has matched a digest that decides, or was not bound by it.
     pub(crate) reproduced: Decree,
     contradicted: Option<DigestRecord>,
+    has_matched: bool,
+    /// The build had matched a digest before it contradicted one. So its state is wrong, and not its way to compute a digest.
+    is_certain: bool,
     /// The store has brought its verdict from an earlier run, whose digest may have been at fault.
     is_inherited: bool,
     /// The newest version that has applied commands since the state last matched. A store keeps it through a rollback, so that the
@@ -217,6 +222,9 @@ impl Agreement {
             return;
         }
         let last = self.compared.replace(record);
+        self.has_matched |= digest == record.digest;
+        self.is_certain &= self.contradicted.is_some();
+        self.is_certain |= self.has_matched && self.contradicted.is_none();
         match (record.basis, digest == record.digest) {
             (Basis::OlderBuild(older), false) if self.applied_by > older => {
                 self.contradicted.get_or_insert(record);
@@ -242,22 +250,29 @@ impl Agreement {
         }
     }
 
-    /// What a store has to keep with the batch of the decree `now`. The state has not changed since `changed_at`.
-    pub(crate) fn to_store(&self, set_version: u32, changed_at: Decree, now: Decree) -> StoredVerdict {
-        let covering = self.expected.filter(|record| (changed_at..=now).contains(&record.decree));
+    /// What a store has to keep with each batch.
+    pub(crate) fn to_store(&self, set_version: u32) -> StoredVerdict {
         StoredVerdict {
             applied_by: if self.applied_by > set_version { self.applied_by } else { 0 },
-            record: self.contradicted.or(covering),
+            record: self.contradicted,
             is_contradicted: self.contradicted.is_some(),
+            is_certain: self.contradicted.is_some() && self.is_certain,
         }
+    }
+
+    /// The digest that the state after the decree `now` may still have, because no command has followed `changed_at`.
+    pub(crate) fn covering(&self, changed_at: Decree, now: Decree) -> Option<DigestRecord> {
+        self.expected
+            .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())
     }
 
     /// Takes over what a store has kept. Returns the decree of a digest that the state must have as it is.
     pub(crate) fn resume(&mut self, stored: StoredVerdict) -> Option<Decree> {
         self.applied_by = self.applied_by.max(stored.applied_by);
-        let record = stored.record.filter(|record| self.is_bound_by(*record))?;
+        // A new way to compute the digest does not repair a state.
+        let record = stored.record.filter(|record| stored.is_certain || self.is_bound_by(*record))?;
         if stored.is_contradicted {
-            (self.contradicted, self.is_inherited) = (Some(record), true);
+            (self.contradicted, self.is_inherited, self.is_certain) = (Some(record), true, stored.is_certain);
             return None;
         }
         self.expect(record);
@@ -286,7 +301,7 @@ mod tests {
 
     fn restarted(agreement: &Agreement, version: u32) -> Agreement {
         let mut next = build(version);
-        assert_eq!(next.resume(agreement.to_store(1, Decree(90), Decree(90))), None);
+        assert_eq!(next.resume(agreement.to_store(1)), None);
         next
     }
 
@@ -336,7 +351,24 @@ mod tests {
         let mut member = build(1);
         member.execute(record(10, Basis::Majority), None);
         for (changed_at, covered) in [(10, Some(Decree(10))), (11, None)] {
-            assert_eq!(build(1).resume(member.to_store(1, Decree(changed_at), Decree(12))), covered);
+            let stored = StoredVerdict {
+                record: member.covering(Decree(changed_at), Decree(12)),
+                ..member.to_store(1)
+            };
+            assert_eq!(build(1).resume(stored), covered);
+        }
+    }
+
+    /// [V7-58]
+    #[test]
+    fn a_new_kind_of_digest_lifts_only_a_verdict_that_the_digest_may_have_caused() {
+        for (first, stays) in [(RIGHT, true), (WRONG, false)] {
+            let mut member = build(2);
+            member.execute(record(10, Basis::Majority), Some(first));
+            member.execute(record(20, Basis::Majority), Some(WRONG));
+            let mut next = Agreement::new(Some(DigestKind { version: 3, since: 3, scheme: 0 }));
+            next.resume(restarted(&member, 2).to_store(1));
+            assert_eq!(next.verdict().is_some(), stays);
         }
     }
 

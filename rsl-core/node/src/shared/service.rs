@@ -211,6 +211,11 @@ impl ServiceState {
         if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
     }
 
+    /// Whether an older and a newer build disagree, and nothing has been decided since.
+    pub fn is_disputed(&self) -> bool {
+        self.applied.lock().agreement.is_disputed()
+    }
+
     pub(crate) fn attach(&self, traits: Traits) {
         self.traits.get_or_init(|| traits);
     }

@@ -197,11 +197,11 @@ fn only_a_list_that_the_state_holds_has_an_order() {
 
     #[derive(Serialize)]
     struct Lists {
-        by_name: HashMap<&'static str, Option<Box<VecDeque<u8>>>>,
+        by_name: HashMap<&'static str, Option<VecDeque<u8>>>,
         shapes: Vec<Shape>,
     }
     let lists = |queue: [u8; 2], parts: [f32; 2]| Lists {
-        by_name: [("a", Some(Box::new(queue.into())))].into(),
+        by_name: [("a", Some(queue.into()))].into(),
         shapes: vec![Shape::Group { parts: parts.map(Shape::Circle).into() }],
     };
     let all = [lists([1, 2], [1.0, 2.0]), lists([2, 1], [1.0, 2.0]), lists([1, 2], [2.0, 1.0])];

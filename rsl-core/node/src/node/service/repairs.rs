@@ -96,6 +96,18 @@ impl Service {
         self.repairing.has_order = true;
     }
 
+    /// Restarts on the member's own state, which an operator has chosen after all. The source of the copy may be gone for good.
+    pub(super) fn withdraw_taking_state(&mut self, cx: &Context<impl Consensus>) -> Result<(), String> {
+        let order =
+            cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
+        self.repairing.has_order |= order.is_some();
+        if self.repairing.has_order {
+            Ok(())
+        } else {
+            Err("it has no state: it waits for that of another member".to_owned())
+        }
+    }
+
     /// The command that this replica waits to skip, and the members that have not yet reported the same wait.
     pub(super) fn awaited_skip(
         &self,

@@ -10,14 +10,17 @@ use crate::engine::{Command, Consensus, Event};
 use crate::format::Subject;
 use crate::node::context::Context;
 use crate::node::right_to_vote::differences::{Difference, Finding};
-use crate::shared::Basis;
+use crate::shared::{Basis, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
 /// How long a member stays chosen. The tool repeats its order, so no choice outlives its operator by more than this.
 const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
+/// The shortest pause between two digests for a choice.
+const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Judging {
+    asks_again_at: Instant,
     /// Until when this member is chosen, and the decree after which it needs a digest for that.
     choice: Option<(Instant, Decree)>,
     /// What the engine was told last.
@@ -44,10 +47,10 @@ impl Service {
                     .to_owned(),
             );
         } else if cx.state.progress.lacks_state() {
-            return Err("it has no state: it waits for that of another member".to_owned());
+            return self.withdraw_taking_state(cx);
         } else if !cx.members.voters().any(|node| node.id == own) {
             return Err(
-                "it has no vote: use `rsl take-state` to give its state to a voter, and choose that one"
+                "it has no vote. If only its state is right, make a new set from its files (see docs/RECOVERY.md#a-majority-is-gone)"
                     .to_owned(),
             );
         }
@@ -55,7 +58,15 @@ impl Service {
             tracing::warn!("an operator has chosen the state of this replica as the right one");
             cx.core.accepted()
         });
-        self.judging.choice = Some((now + CHOICE_LIFETIME, after));
+        // A member that has copied the state since the last digest needs another one to confirm it.
+        let is_recorded = shared.applied.lock().reproduced() > Some(after);
+        let asks_again =
+            is_recorded && now >= self.judging.asks_again_at && self.rest.has_lasted(MIN_DIGEST_PAUSE);
+        if asks_again || !is_recorded {
+            self.judging.asks_again_at = now + REPEAT_PAUSE;
+        }
+        self.judging.choice =
+            Some((now + CHOICE_LIFETIME, if asks_again { cx.core.accepted() } else { after }));
         Ok(())
     }
 
