@@ -307,7 +307,8 @@ template <class T> using IsTimePoint = decltype(lvalue<T>().time_since_epoch());
 template <class T> using IsDuration = typename T::period;
 template <class T> using IsMap = typename T::mapped_type;
 template <class T> using IsUnordered = typename T::hasher;
-template <class T> using IsAssociative = typename T::key_type;
+// A comparator with a state is not saved. The order then counts in the digest, so that a proof notices its loss.
+template <class T> using HasFixedOrder = std::enable_if_t<std::is_empty_v<typename T::key_compare>>;
 template <class T> using IsVariant = decltype(std::variant_size<T>::value);
 template <class T> using IsOwner = std::enable_if_t<std::is_same_v<T, std::unique_ptr<typename T::element_type>>>;
 template <class T> using IsContainer = decltype(lvalue<T>().insert(lvalue<T>().end(), std::declval<typename T::value_type>()));
@@ -519,7 +520,7 @@ template <class T, class Sink> void write_value(const T& value, Sink& sink) {
     } else if constexpr (compiles<void, IsVariant, T>) {
         sink(value.index());
         std::visit([&sink](const auto& one) { write_value(one, sink); }, value);
-    } else if constexpr ((compiles<void, IsAssociative, T> || compiles<void, IsUnordered, T>) && std::is_same_v<Sink, Hasher>) {
+    } else if constexpr ((compiles<void, HasFixedOrder, T> || compiles<void, IsUnordered, T>) && std::is_same_v<Sink, Hasher>) {
         std::uint64_t sum = 0;
         for (const auto& item : value) {
             Hasher one{sink.depth};

@@ -38,7 +38,7 @@ static class TypeTests
         Same(("cut \uD83D", '\uDE00'), isPlain: false);
         Equal("19.90", Copy(19.90m).ToString(null, System.Globalization.CultureInfo.InvariantCulture));
         Equal("""{"\u003Cref\u003E":[1,null]}""", Copy(JsonNode.Parse("""{"<ref>":[1,null]}"""))!.ToJsonString());
-        Equal(1, Copy(JsonElement.Parse("[1]"))[0].GetInt32());
+        Equal(1, Copy(JsonElement.Parse("""[1,"\ud83d"]"""))[0].GetInt32());
         Items(new byte[] { 1, 2 });
         Items<List<object?>>([5, 5L, "a", Status.Open, new Seat("a", 1), null], isPlain: false);
         Same(new string('x', 100_000));
@@ -111,6 +111,21 @@ static class TypeTests
     }
 
     [Test]
+    static void AConstructorChangesNothingThatWasLoadedOrIsShared()
+    {
+        Document document = new(["v1"], isPublic: true) { Lines = ["v1", "edit"], Readers = ["ann"] };
+        Check(Copy(document) is { Lines: ["v1", "edit"], Published: ["v1", "made"], Readers: ["ann"] } && Document.Nobody is []);
+        Holder<Box<List<string>>> fromFactory = new() { Data = { Value = Document.Nobody } };
+        fromFactory.Load(new MemoryStream("""{"Value":["ann"]}"""u8.ToArray()));
+        Check(fromFactory.Data.Value is ["ann"] && Document.Nobody is []);
+
+        Check(Changed<Card, Opened>(new("a")) is { Owner: "a", Tags: [] });
+        Board board = new("b") { Scores = { ["x"] = 1, ["y"] = 2 } };
+        board.Ranks.UnionWith(["x", "y"]);
+        Equal("y", Copy(board).Ranks.Min);
+    }
+
+    [Test]
     static void SharedObjectsCyclesAndDerivedTypesComeBack()
     {
         (Node parent, Node child) = (new("parent"), new("child"));
@@ -126,6 +141,10 @@ static class TypeTests
         Revision first = new(1, new List<string> { "a" });
         Revision[] revisions = Copy(new[] { first, first with { Number = 2 } }, isPlain: false);
         Check(ReferenceEquals(revisions[0].Lines, revisions[1].Lines));
+        object[] team = new object[1];
+        team[0] = new Box<object[]> { Value = team };
+        (IReadOnlyList<object> seen, object[] held) = Copy<(IReadOnlyList<object>, object[])>((team, team), isPlain: false);
+        Check(seen == held && ((Box<object[]>)held[0]).Value == held);
         Card card = new("a");
         Items<Payment[]>([card, card]);
         Items<Payment[]>([new Cash(5)], isPlain: false);
@@ -147,7 +166,7 @@ static class TypeTests
     [Test]
     static void UsualChangesOfATypeKeepItsCheckpointsAndItsDigest()
     {
-        Ticket[] tickets = [new("a", Status.Open, 5, new Card("b"))];
+        Ticket[] tickets = [new("a", Status.Open, 5, new Card("b")), new("d", Status.Open, 5, null)];
         LaterTicket later = Changed<Ticket[], List<LaterTicket>>(tickets)[0];
         Check(later is { Owner: "a", Status: LaterStatus.Open, Total: 5, Payment: LaterCard("b"), Currency: "EUR", Tags: [], Notes: [], Limit: 100 });
         Changed<Ticket[], List<LaterTicket>>([.. tickets, new("c", Status.Closed, 0, null)]);
@@ -333,6 +352,44 @@ static class TypeTests
         public void Sell() => Left--;
 
         public void OnDeserialized() => Loads++;
+    }
+
+    sealed class Document
+    {
+        public static readonly List<string> Nobody = [];
+
+        [JsonIgnore]
+        private readonly int views;
+
+        public Document(List<string> lines, bool isPublic)
+        {
+            (Lines, Published, Readers, views) = (lines, lines, isPublic ? [] : Nobody, 1);
+            lines.Add(views > 0 ? "made" : "");
+        }
+
+        public List<string> Lines { get; set; }
+
+        public List<string> Published { get; }
+
+        public List<string> Readers { get; set; }
+    }
+
+    sealed class Opened(Card command)
+    {
+        public string Owner { get; } = command.Owner;
+
+        public List<string> Tags { get; } = [];
+    }
+
+    sealed class Board
+    {
+        public Board(string title) => (Name, Ranks) = (title, new(Comparer<string>.Create((one, other) => Scores[other] - Scores[one])));
+
+        public string Name { get; }
+
+        public SortedSet<string> Ranks { get; }
+
+        public Dictionary<string, int> Scores { get; } = [];
     }
 
     sealed class Configured

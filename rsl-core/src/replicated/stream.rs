@@ -86,6 +86,10 @@ impl<A: Replicable> Stream<A> {
         &mut self,
     ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
         let applied = self.next().await?;
+        if self.replicated.0.replica.shared().progress.is_refuted() {
+            // Its answers are wrong. The reader gets a state again once the member is repaired.
+            return Err(StreamError::FellBehind { oldest: self.next });
+        }
         let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
     }

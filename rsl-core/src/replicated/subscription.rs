@@ -39,8 +39,6 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
         }
         if let Some(stream) = &mut self.stream {
             match stream.next_with_answer().await {
-                // Its answers are wrong. It gives a state again once it is repaired.
-                Ok(_) if self.member.0.replica.shared().progress.is_refuted() => self.stream = None,
                 Ok((applied, answer)) => {
                     return Ok(Update::Applied(applied, answer.and_then(|bytes| Codec::decode(&bytes).ok())));
                 }

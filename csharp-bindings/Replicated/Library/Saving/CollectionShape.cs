@@ -53,6 +53,8 @@ internal sealed class CollectionShape : Shape
 
     internal override IEnumerable<(string? Name, Shape Shape)> Parts => (isMap ? item.GenericTypeArguments : [item]).Select(one => ((string?)null, Of(one)));
 
+    internal bool CanRefill => add is not null;
+
     private bool Sorts { get; }
 
     private bool CanBuild => Type.IsArray || add is not null || create is not null;
@@ -131,6 +133,12 @@ internal sealed class CollectionShape : Shape
             throw new NotSupportedException($"JsonState cannot load {Type}: {Flaw}.");
         }
         object? order = place.Template?.Comparer is object own && target.comparer?.PropertyType.IsInstanceOfType(own) == true ? own : null;
+        if (place is { Id: not 0, Made: Array shared } && target.Type.IsArray)
+        {
+            loader.Name(place.Id, shared);
+            target.ArrayOf(target.ReadItems(loader)).CopyTo(shared, 0);
+            return shared;
+        }
         if (target.add is null)
         {
             return target.Build(target.ReadItems(loader), order);
@@ -138,30 +146,25 @@ internal sealed class CollectionShape : Shape
         bool isKept = place.Made?.GetType() == target.Type && Saver.AreAlike(target.ComparerOf(place.Made), order) && loader.Reuses(place.Made);
         object value = isKept ? place.Made! : target.New(order);
         loader.Name(place.Id, value);
+        int mark = loader.OpenReferences;
         List<object?> items = target.ReadItems(loader);
         if (target.HasOrder)
         {
             return target.Fill(value, items);
         }
         // The hash code of a key may depend on an object that is still being read.
-        loader.WhenComplete(() => target.Fill(value, items));
+        loader.WhenComplete(mark, () => target.Fill(value, items));
         return value;
     }
 
-    /// <summary>Moves loaded items into the collection that a constructor has made, which other fields may refer to.</summary>
-    internal bool Refills(object made, object loaded, Template? template, Loader loader)
-    {
-        bool refills = add is not null && made != loaded && loaded.GetType() == Type && (template?.IsOwn ?? ComparerOf(made) is not null) && loader.Reuses(made);
-        if (refills)
-        {
-            loader.WhenComplete(() => Fill(made, [.. ItemsOf(loaded)]));
-        }
-        return refills;
-    }
+    internal void Refill(object target, object loaded) => Fill(target, [.. ItemsOf(loaded)]);
+
+    internal object CopyIfMutable(object value) => add is null ? value : Build([.. ItemsOf(value)], ComparerOf(value));
 
     internal override ulong Hash(object value, Digester digester)
     {
-        (ulong sum, bool hasOrder) = (0, HasOrder);
+        // The order shows whether a load has given the collection the same comparer.
+        (ulong sum, bool hasOrder) = (0, HasOrder || (Sorts && unordered is null && ComparerOf(value) is object order && !Saver.CanSave(order)));
         foreach (object? one in ItemsOf(value))
         {
             sum = hasOrder ? Digester.Mix(sum, digester.Hash(one, Item)) : sum + Digester.Mix(1, digester.Hash(one, Item));
@@ -204,7 +207,7 @@ internal sealed class CollectionShape : Shape
     private IEnumerable<object?> ItemsOf(object value) =>
         Type.IsValueType && Type.GetProperty("IsDefault")?.GetValue(value) is true ? [] : ((IEnumerable)(unordered?.GetValue(value) ?? value)).Cast<object?>();
 
-    private List<object?> ReadItems(Loader loader)
+    internal List<object?> ReadItems(Loader loader)
     {
         (List<object?> items, Tokens tokens) = ([], loader.Tokens);
         if (isMap && tokens.Current == JsonTokenType.StartObject && ((ObjectShape)Item).Fields is [Field key, Field mapped])
@@ -227,7 +230,7 @@ internal sealed class CollectionShape : Shape
         return items;
     }
 
-    private object New(object? order) => order is null
+    internal object New(object? order) => order is null
         ? Activator.CreateInstance(Type, nonPublic: true)!
         : Type.GetConstructor([comparer!.PropertyType])!.Invoke([order]);
 
@@ -241,7 +244,7 @@ internal sealed class CollectionShape : Shape
         return array;
     }
 
-    private object Build(List<object?> items, object? order) =>
+    internal object Build(List<object?> items, object? order) =>
         add is not null ? Fill(New(order), items)
         : create is null ? ArrayOf(items)
         : create.Invoke(null, [.. create.GetParameters().Select(one => one.ParameterType == Items ? ArrayOf(items) : order)])!;

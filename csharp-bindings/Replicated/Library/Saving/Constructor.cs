@@ -9,6 +9,9 @@ namespace Rsl.Saving;
 
 internal sealed class Constructor
 {
+    /// <summary>An invented argument may be an object that needs invented arguments itself.</summary>
+    private const int MaxNesting = 3;
+
     private readonly ObjectShape shape;
     private readonly ConstructorInfo? chosen;
 
@@ -34,10 +37,10 @@ internal sealed class Constructor
 
     internal bool TakesOnlyFields { get; }
 
-    /// <summary>What every new object has in each field. A hash is 0 unless the field always begins with the same simple values.</summary>
-    internal (Template?[] Templates, ulong[] Hashes) Initial => (initial ??= new(Compare(Sample(1), Sample(2)))).Value;
-
-    private StrongBox<(Template?[], ulong[])>? initial;
+    /// <summary>What a new object has in each field that can hold a collection or an object.</summary>
+    internal Template?[] Templates => field ??= shape.Fields.Any(one => one.Shape is CollectionShape || (parameters.Length == 0 && one.Shape is ObjectShape))
+        ? Compare(Sample(1), Sample(2))
+        : new Template?[shape.Fields.Length];
 
     /// <summary>Returns false if the constructor has to wait for the fields.</summary>
     internal bool RunWithoutArguments(object value)
@@ -50,10 +53,10 @@ internal sealed class Constructor
     }
 
     /// <summary>
-    /// A constructor may refuse the present values, as one does that demands a first quantity above 0. It then gets other ones. If it
-    /// refuses all, the initializers have run nevertheless, because they come first.
+    /// A constructor may refuse the present values, as one does that demands a first quantity above 0. It then gets other ones. Returns
+    /// false if it refuses all. The object then has what was set before the exception.
     /// </summary>
-    internal void Run(object value, Loaded[] values)
+    internal bool Run(object value, Loaded[] values)
     {
         for (int attempt = 0; attempt < 3; attempt++)
         {
@@ -61,32 +64,29 @@ internal sealed class Constructor
             for (int at = 0; at < arguments.Length; at++)
             {
                 Loaded? own = parameters[at].Field is >= 0 and var index ? values[index] : null;
-                // The constructor must not change a shared object, and no invented value may stay in a field that the checkpoint lacks.
-                arguments[at] = attempt == 0 && own is { IsRead: true, IsWrapped: false } ? own.Value.Value
-                    : Invented(at, attempt < 2 || own is { IsRead: false } ? 0 : 1);
+                // No invented value may stay in a field that the checkpoint lacks.
+                arguments[at] = attempt == 0 && own is { IsRead: true, IsComplete: true, Value: var read } ? Lent(read)
+                    : Invented(at, attempt < 2 || own is { IsRead: false } ? 0 : 1, MaxNesting);
             }
             if (Succeeds(value, arguments))
             {
-                return;
+                return true;
             }
         }
+        return false;
     }
 
     /// <summary>A new object. Other numbers give the constructor other arguments.</summary>
-    internal object Sample(int number)
+    internal object Sample(int number, int nesting = MaxNesting)
     {
-        if (shape.Type.IsAbstract)
-        {
-            throw new InvalidOperationException($"{shape.Type} is abstract.");
-        }
         object value = RuntimeHelpers.GetUninitializedObject(shape.Type);
-        _ = Succeeds(value, [.. parameters.Select((_, at) => Invented(at, number))]) || Succeeds(value, [.. parameters.Select((_, at) => Invented(at, 0))]);
+        bool Runs(int with) => Succeeds(value, [.. parameters.Select((_, at) => Invented(at, with, nesting))]);
+        _ = Runs(number) || (parameters.Length > 0 && Runs(number == 0 ? 1 : 0));
         return value;
     }
 
-    /// <summary>A clock may give two objects the same time, and another process another one.</summary>
-    private static bool IsConstant(Shape one) => one is LeafShape
-        && (Nullable.GetUnderlyingType(one.Type) ?? one.Type).Name is not (nameof(DateTime) or nameof(DateTimeOffset) or nameof(DateOnly) or nameof(TimeOnly) or nameof(Object));
+    /// <summary>A constructor may change a collection, or put it into several fields.</summary>
+    private static object? Lent(object? value) => value is not null && Shape.Of(value.GetType()) is CollectionShape own ? own.CopyIfMutable(value) : value;
 
     private int FieldOf(ParameterInfo parameter) => Array.FindIndex(shape.Fields, one =>
         one.Info.FieldType.IsAssignableTo(parameter.ParameterType)
@@ -107,7 +107,7 @@ internal sealed class Constructor
     }
 
     /// <summary>With the number 0, the argument is zero or empty.</summary>
-    private object? Invented(int at, int number)
+    private object? Invented(int at, int number, int nesting)
     {
         (ParameterInfo parameter, _, bool needsValue) = parameters[at];
         Type type = parameter.ParameterType.IsByRef ? parameter.ParameterType.GetElementType()! : parameter.ParameterType;
@@ -118,38 +118,12 @@ internal sealed class Constructor
             : type == typeof(bool) ? number == 1
             : Type.GetTypeCode(type) is >= TypeCode.SByte and <= TypeCode.Decimal ? Convert.ChangeType(number, type, CultureInfo.InvariantCulture)
             : type == typeof(byte[]) ? Array.Empty<byte>()
+            : Shape.Of(type) is ObjectShape { Type.IsAbstract: false } own && own.Type == type && nesting > 0 ? own.Constructor.Sample(number, nesting - 1)
             : (Shape.Of(type) as CollectionShape)?.Empty();
     }
 
-    private (Template?[], ulong[]) Compare(object one, object other)
-    {
-        (Template?[] templates, ulong[] hashes) = (new Template?[shape.Fields.Length], new ulong[shape.Fields.Length]);
-        for (int at = 0; at < hashes.Length; at++)
-        {
-            Field field = shape.Fields[at];
-            if (field.Info.GetValue(one) is not object first || field.Info.GetValue(other) is not object second)
-            {
-                continue;
-            }
-            Shape made = field.Shape.For(first);
-            templates[at] = new(made, (made as CollectionShape)?.ComparerOf(first), IsOwn: !ReferenceEquals(first, second));
-            bool isGiven = parameters.Any(parameter => parameter.Field == at && !parameter.Info.HasDefaultValue);
-            bool isSimple = IsConstant(made) || (made is CollectionShape && made.Parts.All(part => IsConstant(part.Shape)));
-            hashes[at] = isSimple && !isGiven && HashOf(first, field) is var hash && hash == HashOf(second, field) ? hash : 0;
-        }
-        return (templates, hashes);
-    }
-
-    /// <summary>A converter may fail at an object whose constructor has failed.</summary>
-    private static ulong HashOf(object value, Field field)
-    {
-        try
-        {
-            return Digester.Of(value, field.Shape);
-        }
-        catch (Exception error) when (error is not OutOfMemoryException)
-        {
-            return 0;
-        }
-    }
+    private Template?[] Compare(object one, object other) => [.. shape.Fields.Select(field =>
+        field.Info.GetValue(one) is object first && field.Info.GetValue(other) is object second && field.Shape.For(first) is Shape made
+            ? new Template(made, (made as CollectionShape)?.ComparerOf(first), IsOwn: parameters.Length == 0 && !ReferenceEquals(first, second))
+            : null)];
 }

@@ -15,7 +15,10 @@ internal sealed class Digester : Walk
     /// <summary>Stands for an object from which a cycle can be reached, in the hash of each object that refers to it.</summary>
     private const ulong Endless = 0x5253_4C43_5943_4C45;
 
-    /// <summary>The objects of the shapes that recur. One whose hash is not complete yet is a part of a cycle.</summary>
+    /// <summary>An object with more values than this is hashed once, although many others may share it.</summary>
+    private const int ManySteps = 64;
+
+    /// <summary>The objects of the tracked shapes. One whose hash is not complete yet is a part of a cycle.</summary>
     private readonly Dictionary<object, ulong> known = new(ReferenceEqualityComparer.Instance);
 
     /// <summary>The hashes of the endless objects. They count as a set, because no order leads through a cycle.</summary>
@@ -23,18 +26,28 @@ internal sealed class Digester : Walk
 
     private readonly List<Shape> open = [];
 
-    /// <summary>For each field of an enum type: the hash of its value, or null if it differs between objects.</summary>
-    private readonly Dictionary<Field, ulong?> enums = [];
-
-    private HashSet<Field> uniform = [];
+    private Dictionary<ObjectShape, Column[]> columns = [];
     private bool hasMetCycle;
+    private long steps;
 
+    /// <summary>
+    /// A field that a later build adds has the same value in all objects of its class. So such a field does not count if the objects differ
+    /// in another one. An enum does not count even then, because its initial value changes when a later build puts another name first.
+    /// </summary>
     internal static ulong Of(object? data, Shape shape)
     {
         Digester first = new();
-        ulong hash = first.Run(data, shape);
-        HashSet<Field> uniform = [.. first.enums.Where(one => one.Value is not null).Select(one => one.Key)];
-        return uniform.Count == 0 ? hash : new Digester { uniform = uniform }.Run(data, shape);
+        (ulong hash, bool leavesOut) = (first.Run(data, shape), false);
+        foreach ((ObjectShape owner, Column[] all) in first.columns)
+        {
+            bool differ = Array.Exists(all, column => column.Differs);
+            for (int at = 0; at < all.Length; at++)
+            {
+                all[at].IsLeftOut = !all[at].Differs && all[at].First != 0 && (differ || owner.Fields[at].Info.FieldType.IsEnum);
+                leavesOut |= all[at].IsLeftOut;
+            }
+        }
+        return leavesOut ? new Digester { columns = first.columns }.Run(data, shape) : hash;
     }
 
     internal static ulong Mix(ulong one, ulong other)
@@ -60,18 +73,8 @@ internal sealed class Digester : Walk
         return hash;
     }
 
-    /// <summary>
-    /// A field of an enum type counts only if it differs between objects. A new such field has the same value in all of them, and its
-    /// initial value changes when a later build puts another name first.
-    /// </summary>
-    internal bool CountsEnum(Field field, ulong hash)
-    {
-        if (!enums.TryAdd(field, hash) && enums[field] != hash)
-        {
-            enums[field] = null;
-        }
-        return !uniform.Contains(field);
-    }
+    internal Column[] ColumnsOf(ObjectShape shape) =>
+        columns.TryGetValue(shape, out Column[]? known) ? known : columns[shape] = [.. shape.Fields.Select(_ => new Column())];
 
     internal ulong Hash(object? value, Shape declared)
     {
@@ -79,6 +82,7 @@ internal sealed class Digester : Walk
         {
             return 0;
         }
+        steps++;
         Shape shape = declared.For(value);
         ulong hash = shape is LeafShape ? shape.Hash(value, this) : NeedsStack ? HashOnNewStack(value, shape) : HashOnce(value, shape);
         return (declared as ObjectShape)?.TagOf(shape) is object tag ? Mix(HashText(Convert.ToString(tag, CultureInfo.InvariantCulture)), hash) : hash;
@@ -100,11 +104,11 @@ internal sealed class Digester : Walk
     /// <summary>The result is the same with and without the table of known objects, which only ends the walk.</summary>
     private ulong HashOnce(object value, Shape shape)
     {
-        if (!shape.Recurs && open.Contains(shape))
+        if (!shape.IsTracked && open.Contains(shape))
         {
-            shape.Recurs = true;
+            shape.IsTracked = true;
         }
-        (bool isTracked, bool isNew) = (shape.Recurs && !shape.Type.IsValueType, !shape.Recurs);
+        (bool isTracked, bool isNew) = (shape.IsTracked && !shape.Type.IsValueType, !shape.IsTracked);
         if (isTracked && !known.TryAdd(value, Endless))
         {
             hasMetCycle |= known[value] == Endless;
@@ -115,9 +119,14 @@ internal sealed class Digester : Walk
             open.Add(shape);
         }
         (bool outer, hasMetCycle) = (hasMetCycle, false);
+        long before = steps;
         Enter();
         ulong hash = shape.Hash(value, this);
         Leave();
+        if (steps - before > ManySteps)
+        {
+            shape.IsTracked = true;
+        }
         if (isNew)
         {
             open.RemoveAt(open.Count - 1);
@@ -129,5 +138,21 @@ internal sealed class Digester : Walk
         }
         hasMetCycle |= outer;
         return isTracked ? known[value] = hash : hash;
+    }
+
+    /// <summary>One field in all objects of a class.</summary>
+    internal sealed class Column
+    {
+        internal ulong? First { get; private set; }
+
+        internal bool Differs { get; private set; }
+
+        internal bool IsLeftOut { get; set; }
+
+        internal bool Counts(ulong hash)
+        {
+            Differs |= (First ??= hash) != hash;
+            return !IsLeftOut;
+        }
     }
 }

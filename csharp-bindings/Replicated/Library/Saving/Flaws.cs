@@ -18,7 +18,14 @@ internal static class Flaws
         {
             return found;
         }
-        Search($"{state.Name}.Data", Shape.Of(data), [], found);
+        try
+        {
+            Search($"{state.Name}.Data", Shape.Of(data), [], found);
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            found.Add($"JsonState cannot save {state.Name}.Data, because a converter cannot be made: {error.Message}");
+        }
         found.AddRange(Shape.FieldsOf(state).Where(one => MayHoldState(state, one.Field)).Select(one =>
             $"JsonState does not save the field {one.Field.DeclaringType!.Name}.{one.Name}, so a restart resets it. "
             + "Move it into Data. If no command changes it, make it readonly or give it [JsonIgnore]."));

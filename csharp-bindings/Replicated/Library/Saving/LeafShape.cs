@@ -190,7 +190,7 @@ internal sealed class LeafShape : Shape
         JsonValueKind.Object => json.EnumerateObject().Aggregate(0UL, (sum, member) =>
             sum + (HashJson(member.Value) is not 0 and var hash ? Digester.Mix(Digester.HashText(member.Name), hash) : 0)),
         JsonValueKind.Array => json.EnumerateArray().Aggregate(0UL, (sum, item) => sum + Digester.Mix(1, HashJson(item))),
-        JsonValueKind.String => Digester.HashText(json.GetString()),
+        JsonValueKind.String => Digester.HashText(Tokens.Unescaped(json.GetRawText()[1..^1])),
         JsonValueKind.Number => json.TryGetInt64(out long whole) ? Digester.HashInteger(whole) : HashNumber(json.GetRawText()),
         JsonValueKind.True => Digester.HashInteger(1),
         _ => 0,
@@ -228,8 +228,14 @@ internal sealed class LeafShape : Shape
         private JsonTypeInfo<T> Info =>
             field ??= converter is null ? (JsonTypeInfo<T>)Options.GetTypeInfo(typeof(T)) : JsonMetadataServices.CreateValueInfo<T>(Options, converter);
 
-        internal override byte[] Encode(object value) =>
-            value is JsonElement { ValueKind: JsonValueKind.Undefined } ? [.. "null"u8] : JsonSerializer.SerializeToUtf8Bytes((T)value, Info);
+        /// <summary>The serializer refuses an element with half a surrogate pair. In JSON, only a text can have the sign of a wrapper.</summary>
+        internal override byte[] Encode(object value) => (converter is null ? value : null) switch
+        {
+            JsonElement { ValueKind: JsonValueKind.Undefined } => [.. "null"u8],
+            JsonElement json when json.GetRawText() is string raw && raw.Contains("\\ud", StringComparison.OrdinalIgnoreCase) =>
+                Encoding.UTF8.GetBytes(raw.Replace("<", "\\u003C", StringComparison.Ordinal)),
+            _ => JsonSerializer.SerializeToUtf8Bytes((T)value, Info),
+        };
 
         internal override object? Decode(ReadOnlySpan<byte> bytes) => JsonSerializer.Deserialize(bytes, Info);
 

@@ -16,29 +16,45 @@ internal sealed class Loader : Walk
     /// <summary>The JSON of fields that this build does not have, if another place may name an object in it.</summary>
     private readonly List<byte[]> skipped = [];
 
-    /// <summary>What waits for the end of the load. Null until the first cycle.</summary>
-    private List<Action>? waiting;
+    /// <summary>The unfinished objects that a part of them refers to, and what waits until they are finished.</summary>
+    private readonly HashSet<int> inCycles = [];
+    private readonly List<Action> waiting = [];
 
-    private Loader(Tokens tokens) => Tokens = tokens;
+    private readonly object[] own;
+    private readonly bool isExtended;
+
+    private Loader(Stream stream, object[] own)
+    {
+        (Tokens, this.own) = (new(stream), own);
+        isExtended = Tokens.SkipIfThere(Saver.Magic);
+    }
+
+    /// <summary>Counts the references to unfinished objects.</summary>
+    internal int OpenReferences { get; private set; }
 
     internal Tokens Tokens { get; private set; }
 
-    internal bool IsAtWrapper => Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
+    internal bool IsAtWrapper => isExtended && Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
 
     /// <param name="stream">The checkpoint.</param>
     /// <param name="shape">That of the data.</param>
     /// <param name="made">The data that the factory has made.</param>
-    internal static object? Load(Stream stream, Shape shape, object? made)
+    /// <param name="own">See <see cref="PartsOf"/>.</param>
+    internal static object? Load(Stream stream, Shape shape, object? made, object[] own)
     {
-        Loader loader = new(new(stream));
-        loader.Tokens.SkipIfThere(Saver.Magic);
+        Loader loader = new(stream, own);
         loader.Tokens.Next();
-        Template? template = made is not null && shape.For(made) is CollectionShape own ? new(own, own.ComparerOf(made), IsOwn: true) : null;
-        object? data = loader.Read(shape, new(made, template));
+        Template? template = made is not null && shape.For(made) is CollectionShape items ? new(items, items.ComparerOf(made), IsOwn: true) : null;
+        object? data = loader.Read(shape, new(template is null || loader.Owns(made!) ? made : null, template));
         loader.Tokens.ExpectEnd();
-        loader.waiting?.ForEach(action => action());
         return data;
     }
+
+    /// <summary>New data, and the objects in its fields. A load may change those, unless all objects of the class share them.</summary>
+    internal static object[] PartsOf(object? data, Shape shape) => data is null ? []
+        : [data, .. (shape as ObjectShape)?.Fields.Select(one => one.Info.GetValue(data)).OfType<object>() ?? []];
+
+    internal bool Owns(object made) => Array.Exists(own, one => one == made);
 
     /// <summary>Whether a load may go into an object that a constructor has made. It may have put that object into two fields.</summary>
     internal bool Reuses(object made) => reused.Add(made);
@@ -52,14 +68,15 @@ internal sealed class Loader : Walk
         }
     }
 
-    /// <summary>Runs an action as soon as all objects that have been read so far have their fields.</summary>
-    internal void WhenComplete(Action action)
+    /// <summary>Runs an action as soon as all that was read since <see cref="OpenReferences"/> had this value has its fields.</summary>
+    internal void WhenComplete(int mark, Action action)
     {
-        if (waiting is null)
+        if (mark == OpenReferences || inCycles.Count == 0)
         {
             action();
+            return;
         }
-        waiting?.Add(action);
+        waiting.Add(action);
     }
 
     internal void Skip()
@@ -121,6 +138,9 @@ internal sealed class Loader : Walk
                 case "<kind>":
                     shape = Shape.Of(Kind(Tokens.Text(), shape));
                     break;
+                case "<length>" when shape.Type.IsArray:
+                    place = place with { Made = Array.CreateInstance(shape.Type.GetElementType()!, int.Parse(Tokens.Bytes, CultureInfo.InvariantCulture)) };
+                    break;
                 case "<comparer>":
                     object? order = Read(Shape.Of(typeof(object)));
                     place = place with { Template = new(place.Template?.Shape ?? shape, order is string known ? ComparerOf(known) : order, IsOwn: true) };
@@ -136,6 +156,11 @@ internal sealed class Loader : Walk
         {
             Name(place.Id, value!);
         }
+        if (inCycles.Remove(place.Id) && inCycles.Count == 0)
+        {
+            waiting.ForEach(action => action());
+            waiting.Clear();
+        }
         return value;
     }
 
@@ -143,7 +168,8 @@ internal sealed class Loader : Walk
     {
         if (unfinished.Contains(id))
         {
-            waiting ??= [];
+            OpenReferences++;
+            inCycles.Add(id);
         }
         if (named.TryGetValue(id, out object? value))
         {
@@ -169,6 +195,6 @@ internal sealed class Loader : Walk
             ?? Type.GetType(name, null, (_, part, _) => declared.Type.Assembly.GetType(part) ?? Find(part));
         return kind?.IsAssignableTo(declared.Type) == true ? kinds[name] = kind : throw new JsonException(
             $"The checkpoint has a {name}, which is no {declared.Type} in this build. "
-            + $"If it has a new name, give {declared.Type.Name} the attribute [JsonDerivedType(typeof(NewName), \"{name}\")].");
+            + $"If it has a new name, give {declared.Type.Name} the attribute [JsonDerivedType(typeof(NewName), \"{name}\")], which changes the digest.");
     }
 }

@@ -23,9 +23,12 @@ internal sealed class Field(string name, FieldInfo info, MemberInfo owner)
     internal bool MayBeLeftOut { get; } =
         owner.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition is JsonIgnoreCondition.WhenWritingDefault or JsonIgnoreCondition.WhenWritingNull;
 
-    internal Shape Shape => field ??= owner.GetCustomAttribute<JsonConverterAttribute>() is { } attribute
+    internal Shape Shape => field ??= owner.GetCustomAttribute<JsonConverterAttribute>() is { } attribute && IsVisible
         ? new LeafShape(info.FieldType, attribute.CreateConverter(info.FieldType) ?? (JsonConverter)Activator.CreateInstance(attribute.ConverterType!)!)
         : Shape.Of(info.FieldType);
+
+    /// <summary>The serializer of release 1.1.0 has seen the converters only of such members.</summary>
+    private bool IsVisible => owner is FieldInfo { IsPublic: true } or PropertyInfo { GetMethod.IsPublic: true } || owner.IsDefined(typeof(JsonIncludeAttribute));
 }
 
 /// <param name="type">Its type.</param>
@@ -41,7 +44,8 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
 
     internal Constructor Constructor => field ??= new(this);
 
-    internal override string? Flaw => platform != Type && platform.GetFields(Declared).Length > 0
+    internal override string? Flaw => Type.IsDefined(typeof(InlineArrayAttribute)) ? "only its first item is saved. Use an array"
+        : platform != Type && platform.GetFields(Declared).Length > 0
         ? $"the fields of its base class {platform.Name} are not saved. Derive it from a class of your own"
         : null;
 
@@ -54,10 +58,13 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
 
     private bool HasEquals { get; } = !type.IsInterface && type.GetMethod(nameof(Equals), [typeof(object)])?.DeclaringType != typeof(object);
 
-    /// <summary>The only objects of a class without a public constructor, which it keeps in static fields, as an enum would.</summary>
-    private object[] Instances => field ??= Type.IsValueType || !IsImmutable || Type.GetConstructors().Length > 0 ? []
-        : [.. Type.GetFields(BindingFlags.Static | BindingFlags.Public | BindingFlags.NonPublic)
-            .Where(one => one.IsInitOnly && one.FieldType == Type).Select(one => one.GetValue(null)).OfType<object>()];
+    /// <summary>Only a constructor can give a value to a delegate or an ignored field.</summary>
+    private bool HasUnsavedFields { get; } = Ancestors(type).Sum(one => one.GetFields(Declared).Length) > FieldsOf(type).Count();
+
+    /// <summary>The objects of a class without a public constructor that it or a base class keeps in static fields, as an enum would.</summary>
+    private object[] Instances => field ??= Type.IsValueType || (Type.GetConstructors().Length > 0 && !(Type.IsNestedPrivate && Type.DeclaringType == Type.BaseType)) ? []
+        : [.. Ancestors(Type).SelectMany(one => one.GetFields(BindingFlags.Static | BindingFlags.Public | BindingFlags.NonPublic | BindingFlags.DeclaredOnly))
+            .Where(one => one.IsInitOnly && one.FieldType.IsAssignableFrom(Type)).Select(one => one.GetValue(null)).OfType<object>().Where(one => one.GetType() == Type)];
 
     private bool? identity;
 
@@ -85,7 +92,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
             Field one = Fields[at];
             saver.Json?.WritePropertyName(one.Encoded);
             saver.Field = (Type, one.Name);
-            saver.Write(one.Info.GetValue(value), one.Shape, one.Shape is CollectionShape ? Constructor.Initial.Templates[at] : null);
+            saver.Write(one.Info.GetValue(value), one.Shape, one.Shape is CollectionShape ? Constructor.Templates[at] : null);
         }
         saver.Json?.WriteEndObject();
         (value as IJsonOnSerialized)?.OnSerialized();
@@ -109,16 +116,16 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
 
     internal override ulong Hash(object value, Digester digester)
     {
-        (ulong sum, ulong[] initial) = (0, Constructor.Initial.Hashes);
+        (ulong sum, Digester.Column[]? columns) = (0, platform == Type ? null : digester.ColumnsOf(this));
         for (int at = 0; at < Fields.Length; at++)
         {
-            Field one = Fields[at];
-            ulong hash = digester.Hash(one.Info.GetValue(value), one.Shape);
-            bool counts = one.Info.FieldType.IsEnum && platform != Type ? digester.CountsEnum(one, hash) : hash != 0 && hash != initial[at];
-            sum += counts ? Digester.Mix(one.NameHash, hash) : 0;
+            ulong hash = digester.Hash(Fields[at].Info.GetValue(value), Fields[at].Shape);
+            sum += columns?[at].Counts(hash) != false && hash != 0 ? Digester.Mix(Fields[at].NameHash, hash) : 0;
         }
         return sum;
     }
+
+    private static IEnumerable<Type> Ancestors(Type? type) => type is null || IsOfPlatform(type) ? [] : Ancestors(type.BaseType).Prepend(type);
 
     /// <summary>A base class may have a field with the same name.</summary>
     private static Field[] FieldsWithOwnNames(Type type)
@@ -153,7 +160,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         object value = isKept ? place.Made! : RuntimeHelpers.GetUninitializedObject(Type);
         bool isMade = isKept || Constructor.RunWithoutArguments(value);
         loader.Name(place.Id, value);
-        (Tokens tokens, Loaded[] values, Template?[] templates) = (loader.Tokens, new Loaded[Fields.Length], Constructor.Initial.Templates);
+        (Tokens tokens, Loaded[] values, int mark) = (loader.Tokens, new Loaded[Fields.Length], loader.OpenReferences);
         for (int at = 0; tokens.Current == JsonTokenType.PropertyName; tokens.Next(), at++)
         {
             at = IndexOf(tokens, at);
@@ -163,34 +170,99 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
                 loader.Skip();
                 continue;
             }
-            bool isWrapped = loader.IsAtWrapper;
-            object? made = isMade && templates[at] is { IsOwn: true } ? Fields[at].Info.GetValue(value) : null;
-            values[at] = new(IsRead: true, loader.Read(Fields[at].Shape, new(made, templates[at])), isWrapped);
+            values[at] = ReadField(loader, value, at, isMade, isKept);
         }
-        if (!isMade)
+        if (isMade)
         {
-            Constructor.Run(value, values);
+            (value as IJsonOnDeserializing)?.OnDeserializing();
         }
-        (value as IJsonOnDeserializing)?.OnDeserializing();
+        else
+        {
+            Construct(loader, value, values, mark);
+        }
         for (int at = 0; at < Fields.Length; at++)
         {
-            (Field one, (bool isRead, object? read, bool isWrapped)) = (Fields[at], values[at]);
-            bool isRefilled = !isMade && !isWrapped && read is not null && one.Shape is CollectionShape
-                && one.Info.GetValue(value) is object made && Of(made.GetType()) is CollectionShape shape && shape.Refills(made, read, templates[at], loader);
-            if ((isRead && !isRefilled) || (!isRead && one.MayBeLeftOut && !Constructor.TakesOnlyFields))
+            if (values[at] is { IsRead: true, Value: not Unsorted })
             {
-                one.Info.SetValue(value, read);
+                Fields[at].Info.SetValue(value, values[at].Value);
+            }
+        }
+        for (int at = 0; at < Fields.Length; at++)
+        {
+            if (values[at].Value is Unsorted items && Fields[at].Info is FieldInfo field)
+            {
+                loader.WhenComplete(mark, () => field.SetValue(value, items.SortedLike(field.GetValue(value))));
             }
         }
         if (value is IJsonOnDeserialized listener)
         {
-            loader.WhenComplete(listener.OnDeserialized);
+            loader.WhenComplete(mark, listener.OnDeserialized);
         }
         return Instances.Length == 0 ? value : InstanceLike(value);
     }
 
-    private object InstanceLike(object value) =>
-        Array.Find(Instances, known => Fields.All(one => Equals(one.Info.GetValue(known), one.Info.GetValue(value)))) ?? value;
+    private Loaded ReadField(Loader loader, object value, int at, bool isMade, bool isKept)
+    {
+        (Field one, Template? template, bool isWrapped, int mark) = (Fields[at], Constructor.Templates[at], loader.IsAtWrapper, loader.OpenReferences);
+        if (template is { Comparer: object order, Shape: CollectionShape sorted } && !Saver.CanSave(order) && !isWrapped && loader.Tokens.Current != JsonTokenType.Null)
+        {
+            return new(IsRead: true, new Unsorted(sorted, sorted.ReadItems(loader)), IsWrapped: true, IsComplete: false);
+        }
+        // Whoever has made a kept object may have put a shared collection into it.
+        object? made = isMade && template is { IsOwn: true } && one.Info.GetValue(value) is object own && (!isKept || loader.Owns(own)) ? own : null;
+        object? read = loader.Read(one.Shape, new(made, template));
+        if (one.Shape is LeafShape && !isMade)
+        {
+            // An immutable set further down may hold this object, and asks for its hash code at once.
+            one.Info.SetValue(value, read);
+        }
+        return new(IsRead: true, read, isWrapped, IsComplete: mark == loader.OpenReferences);
+    }
+
+    /// <summary>Runs a constructor with parameters, and moves loaded items into the collections that it has made.</summary>
+    private void Construct(Loader loader, object value, Loaded[] values, int mark)
+    {
+        for (int at = 0; at < Fields.Length && !Constructor.TakesOnlyFields; at++)
+        {
+            values[at] = values[at].IsRead || !Fields[at].MayBeLeftOut ? values[at] : new(IsRead: true, null, IsWrapped: false, IsComplete: true);
+        }
+        bool isNeeded = Constructor.TakesOnlyFields || HasUnsavedFields || Array.Exists(values, one => !one.IsRead || one.Value is Unsorted);
+        bool hasFailed = isNeeded && !Constructor.Run(value, values);
+        (value as IJsonOnDeserializing)?.OnDeserializing();
+        object? twin = null;
+        for (int at = 0; at < Fields.Length && isNeeded; at++)
+        {
+            if (values[at] is not { IsWrapped: false, Value: object read } || Fields[at].Shape is not CollectionShape
+                || Fields[at].Info.GetValue(value) is not object made || Of(made.GetType()) is not CollectionShape { CanRefill: true } shape
+                || read.GetType() != shape.Type || (!HasUnsavedFields && Saver.AreAlike(shape.ComparerOf(made), shape.ComparerOf(read))))
+            {
+                continue;
+            }
+            // An ignored field may refer to the collection. A second object shows whether it is this object's own, or a static one.
+            if (twin is null)
+            {
+                Constructor.Run(twin = RuntimeHelpers.GetUninitializedObject(Type), values);
+            }
+            object target = Fields[at].Info.GetValue(twin) != made && loader.Reuses(made) ? made : shape.New(shape.ComparerOf(made));
+            loader.WhenComplete(mark, () => shape.Refill(target, read));
+            values[at] = values[at] with { Value = target };
+        }
+        foreach (FieldInfo field in hasFailed ? Ancestors(Type).SelectMany(one => one.GetFields(Declared)) : [])
+        {
+            if (field.GetValue(value) is null && Of(field.FieldType) is CollectionShape shape
+                && new NullabilityInfoContext().Create(field).ReadState != NullabilityState.Nullable)
+            {
+                field.SetValue(value, shape.Empty());
+            }
+        }
+    }
+
+    private object InstanceLike(object value)
+    {
+        bool IsSame(Field one, object known) => (one.Info.GetValue(known), one.Info.GetValue(value)) is var (own, read)
+            && (Equals(own, read) || (own is not (string or ValueType) && Digester.Of(own, one.Shape) == Digester.Of(read, one.Shape)));
+        return Array.Find(Instances, known => Fields.All(one => IsSame(one, known))) ?? value;
+    }
 
     private int IndexOf(Tokens tokens, int expected)
     {
@@ -203,5 +275,17 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     }
 }
 
-/// <summary>What a checkpoint has for one field. A wrapped value may be shared, or has a type or comparer of its own.</summary>
-internal readonly record struct Loaded(bool IsRead, object? Value, bool IsWrapped);
+/// <summary>What a checkpoint has for one field.</summary>
+/// <param name="IsRead">It has the field at all.</param>
+/// <param name="Value">The value.</param>
+/// <param name="IsWrapped">The value may be shared, or has a type or comparer of its own.</param>
+/// <param name="IsComplete">It leads to no object that is still being read.</param>
+internal readonly record struct Loaded(bool IsRead, object? Value, bool IsWrapped, bool IsComplete);
+
+/// <summary>The items of a collection whose comparer only the constructor of its owner can make. That may read the other fields.</summary>
+internal sealed record Unsorted(CollectionShape Shape, List<object?> Items)
+{
+    internal object SortedLike(object? made) => made?.GetType() == Shape.Type
+        ? Shape.Build(Items, Shape.ComparerOf(made))
+        : throw new NotSupportedException($"JsonState cannot load {Shape.Type}: no constructor has given it its comparer. Make that a class of your own.");
+}

@@ -38,6 +38,9 @@ internal sealed class Saver : Walk
     private static (JsonEncodedText Id, JsonEncodedText Ref, JsonEncodedText Kind, JsonEncodedText Comparer, JsonEncodedText Value) Names { get; } =
         (Raw("<id>"), Raw("<ref>"), Raw("<kind>"), Raw("<comparer>"), Raw("<value>"));
 
+    /// <summary>An item of a shared array may refer to that array, which therefore has to exist first.</summary>
+    private static JsonEncodedText Length { get; } = Raw("<length>");
+
     internal static void Save(object? data, Shape shape, Stream stream)
     {
         // The factory may give the data a comparer that has no saved form. It does so for a load too.
@@ -91,7 +94,8 @@ internal sealed class Saver : Walk
             return;
         }
         object? order = (shape as CollectionShape)?.ComparerOf(value);
-        bool namesKind = !declared.Implies(shape, template);
+        // Another place of a shared collection may demand its exact type.
+        bool namesKind = !declared.Implies(shape, template) || (id != 0 && shape is CollectionShape && shape != declared);
         bool namesComparer = shape is CollectionShape && !AreAlike(order, template?.Comparer);
         bool isWrapped = id != 0 || namesKind || namesComparer;
         if (isWrapped)
@@ -106,6 +110,10 @@ internal sealed class Saver : Walk
             {
                 declared = (shape as CollectionShape)?.Named ?? shape;
                 Json?.WriteString(Names.Kind, declared.Type.ToString());
+            }
+            if (id != 0 && value is Array array)
+            {
+                Json?.WriteNumber(Length, array.Length);
             }
             if (namesComparer)
             {
@@ -135,7 +143,7 @@ internal sealed class Saver : Walk
 
     private static ulong Digest(object comparer) => Digester.Of(comparer, Shape.Of(typeof(object)));
 
-    private static bool CanSave(object comparer) => SavedForm(comparer) is not null;
+    internal static bool CanSave(object comparer) => SavedForm(comparer) is not null;
 
     /// <summary>A comparer of the program is saved as an object, and one of .NET as a text that <see cref="Loader"/> knows.</summary>
     private static object? SavedForm(object comparer) => comparer switch

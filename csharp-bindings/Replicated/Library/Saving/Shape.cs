@@ -7,6 +7,7 @@ using System.Collections;
 using System.Collections.Concurrent;
 using System.Reflection;
 using System.Runtime.CompilerServices;
+using System.Text.Json.Nodes;
 using System.Text.Json.Serialization;
 
 namespace Rsl.Saving;
@@ -28,10 +29,10 @@ internal abstract class Shape(Type type)
     /// <summary>The declared parts of such a value. An item of a collection has no name.</summary>
     internal virtual IEnumerable<(string? Name, Shape Shape)> Parts => [];
 
-    /// <summary>Such a value has been seen inside another one, so it may be a part of a cycle.</summary>
-    internal bool Recurs { get; set; }
+    /// <summary>Such a value was large, or inside another one. So a digest remembers each of them, to end cycles and repeats.</summary>
+    internal bool IsTracked { get; set; }
 
-    internal static Shape Of(Type type) => All.GetOrAdd(type, Make);
+    internal static Shape Of(Type type) => All.GetOrAdd(type, MakeOrRefuse);
 
     internal static bool IsOfPlatform(Type type) => !type.IsArray && type.Namespace?.Split('.')[0] == "System";
 
@@ -67,12 +68,29 @@ internal abstract class Shape(Type type)
     /// <summary>It is 0 for a value that is zero or empty.</summary>
     internal abstract ulong Hash(object value, Digester digester);
 
+    /// <summary>A program must start, whatever reflection makes of its types.</summary>
+    private static Shape MakeOrRefuse(Type type)
+    {
+        try
+        {
+            return Make(type);
+        }
+        catch (Exception error) when (error is AmbiguousMatchException or ArgumentException or InvalidOperationException or NotSupportedException)
+        {
+            return new UnsavableShape(type, $"{error.Message} Use another type, or leave the field out with [JsonIgnore]");
+        }
+    }
+
     private static Shape Make(Type type)
     {
         const string Cure = "Use another type, give the field a [JsonConverter], or leave it out with [JsonIgnore]";
         if (Nullable.GetUnderlyingType(type) is Type inner)
         {
             return Of(inner) is LeafShape ? new LeafShape(type) : Of(inner);
+        }
+        if (!type.IsVisible && type.IsAssignableTo(typeof(JsonNode)))
+        {
+            return Of(typeof(JsonNode));
         }
         if (LeafShape.Fits(type))
         {

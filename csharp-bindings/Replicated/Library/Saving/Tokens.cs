@@ -27,12 +27,11 @@ internal sealed class Tokens(Stream stream)
         return Advance() ? Current : throw new JsonException("The checkpoint ends too early.");
     }
 
-    /// <summary>The current text, name or number. The reader would refuse an escape of half a surrogate pair.</summary>
-    internal string Text()
-    {
-        string text = Encoding.UTF8.GetString(Bytes is [(byte)'"', .. var inner, _] ? inner : Bytes);
-        return text.Contains('\\') ? Regex.Unescape(text) : text;
-    }
+    /// <summary>The reader would refuse an escape of half a surrogate pair.</summary>
+    internal static string Unescaped(string text) => text.Contains('\\') ? Regex.Unescape(text) : text;
+
+    /// <summary>The current text, name or number.</summary>
+    internal string Text() => Unescaped(Encoding.UTF8.GetString(Bytes is [(byte)'"', .. var inner, _] ? inner : Bytes));
 
     /// <summary>Moves to the last token of the current value, and returns all its bytes.</summary>
     internal ReadOnlySpan<byte> WholeValue()
@@ -54,12 +53,11 @@ internal sealed class Tokens(Stream stream)
         return buffer.AsSpan(at.Unread..at.End).StartsWith(bytes);
     }
 
-    internal void SkipIfThere(ReadOnlySpan<byte> bytes)
+    internal bool SkipIfThere(ReadOnlySpan<byte> bytes)
     {
-        if (ContinuesWith(bytes))
-        {
-            at.Unread += bytes.Length;
-        }
+        bool isThere = ContinuesWith(bytes);
+        at.Unread += isThere ? bytes.Length : 0;
+        return isThere;
     }
 
     internal void Expect(JsonTokenType token, Type type)

@@ -12,19 +12,21 @@ pub struct Fingerprint {
     pub(super) stored: u64,
     /// A hash that all forms of the command have. `None` after a load.
     loose: Option<u32>,
+    /// One bit for each name in its JSON. If a repeat has all of them and more, or the reverse, another build may have written it.
+    names: u64,
     /// An equal command may have another stored hash: a list may be a set, or a later build may have added an empty field.
     has_other_forms: bool,
 }
 
 impl From<u64> for Fingerprint {
     fn from(stored: u64) -> Fingerprint {
-        Fingerprint { stored, loose: None, has_other_forms: false }
+        Fingerprint { stored, loose: None, names: 0, has_other_forms: false }
     }
 }
 
 impl Fingerprint {
     fn new(stored: u64, loose: u64, has_other_forms: bool) -> Fingerprint {
-        Fingerprint { stored, loose: Some((loose >> 32) as u32), has_other_forms }
+        Fingerprint { stored, loose: Some((loose >> 32) as u32), names: 0, has_other_forms }
     }
 
     pub(super) fn of(command: &[u8]) -> Fingerprint {
@@ -32,9 +34,10 @@ impl Fingerprint {
         // The codec of an option puts this byte before its value, and the stored hash then depends on all order.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
         match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
-            Some((loose, has_other_forms)) => {
-                Fingerprint::new(stored, loose, has_other_forms || json.len() < command.len())
-            }
+            Some((loose, names, has_other_forms)) => Fingerprint {
+                names,
+                ..Fingerprint::new(stored, loose, has_other_forms || json.len() < command.len())
+            },
             None => Fingerprint::new(stored, stored, false),
         }
     }
@@ -46,10 +49,28 @@ impl Fingerprint {
 
     /// Whether the command of a repeat is certainly not the first one.
     pub(super) fn contradicts(self, repeat: Fingerprint) -> bool {
+        let has_other_fields = self.names != repeat.names
+            && [self.names, repeat.names].contains(&(self.names & repeat.names))
+            && self.names.min(repeat.names) != 0;
         self.stored != repeat.stored
+            && !has_other_fields
             && self.loose.map_or(!repeat.has_other_forms, |loose| Some(loose) != repeat.loose)
     }
 }
+
+/// The defaults of the usual types in Rust and .NET.
+const EMPTY: [&str; 10] = [
+    "null",
+    "false",
+    "0",
+    "0.0",
+    r#""""#,
+    r#""00:00:00""#,
+    r#""0001-01-01""#,
+    r#""0001-01-01T00:00:00""#,
+    r#""0001-01-01T00:00:00+00:00""#,
+    r#""00000000-0000-0000-0000-000000000000""#,
+];
 
 /// An array or an object whose end has not come yet.
 #[derive(Default)]
@@ -60,10 +81,11 @@ struct Open {
     name: Option<u64>,
 }
 
-/// A hash of JSON without any order, and without members that are zero, empty or `null`. Also says whether that has left anything out.
+/// A hash of JSON without any order, and without members that are zero, empty or `null`. Also gives the bits of its names, and says
+/// whether the hash has left anything out.
 /// `None` if the brackets and quotes do not match.
-fn loosely(json: &[u8]) -> Option<(u64, bool)> {
-    let (mut open, mut rest, mut has_other_forms) = (Vec::<Open>::new(), json, false);
+fn loosely(json: &[u8]) -> Option<(u64, u64, bool)> {
+    let (mut open, mut rest, mut names, mut has_other_forms) = (Vec::<Open>::new(), json, 0, false);
     loop {
         rest = &rest[rest.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
         let value = match rest[0] {
@@ -81,15 +103,15 @@ fn loosely(json: &[u8]) -> Option<(u64, bool)> {
             }
             _ => {
                 let token = rest.split_off(..token_length(rest)?)?;
-                let is_empty = matches!(token, b"null" | b"false" | b"0" | b"0.0" | b"\"\"");
+                let is_empty = EMPTY.iter().any(|empty| empty.as_bytes() == token);
                 if is_empty { 0 } else { token.iter().fold(1, |hash, byte| mix(hash, (*byte).into())) }
             }
         };
         let Some(parent) = open.last_mut() else {
-            return rest.trim_ascii().is_empty().then_some((value, has_other_forms));
+            return rest.trim_ascii().is_empty().then_some((value, names, has_other_forms));
         };
         if let Some(after) = rest.trim_ascii_start().strip_prefix(b":") {
-            (parent.name, rest) = (Some(value), after);
+            (parent.name, rest, names) = (Some(value), after, names | 1 << (value >> 58));
             continue;
         }
         match parent.name.take() {
@@ -170,6 +192,9 @@ mod tests {
             (r#"{"a":["x","y\\"]}"#, r#"{"a":["y\\","x"]} "#, [false, false]),
             (r#"{"a":5}"#, r#"{"a":5,"b":null,"c":{"d":0,"e":[]},"f":""}"#, [false, false]),
             ("\x01{\"a\":1,\"b\":2}", "\x01{\"b\":2,\"a\":1}", [false, false]),
+            (r#"{"a":5}"#, r#"{"a":5,"b":"00:00:00"}"#, [false, false]),
+            (r#"{"a":5}"#, r#"{"a":5,"b":"EUR"}"#, [false, true]),
+            (r#"{"Put":5}"#, r#"{"Delete":5}"#, [true, true]),
             (r#"{"a":5}"#, r#"{"a":6}"#, [true, true]),
             (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, [true, true]),
             (r#"{"a":[1,2]}"#, r#"{"a":[1,3]}"#, [true, false]),

@@ -178,7 +178,9 @@ struct Hasher<'a> {
 
 impl<'a> Hasher<'a> {
     fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
-        let is_stored = self.is_stored && !self.pass.is_temporary(value);
+        // No field is a slice, so that comes from a `Serialize`, which may have collected it on the heap.
+        let is_stored =
+            self.is_stored && size_of::<&T>() == size_of::<usize>() && !self.pass.is_temporary(value);
         Hasher { is_stored, ..self }.lent(value)
     }
 
@@ -451,7 +453,7 @@ parts!(SerializeMap {
         let (key, is_field) = (self.item(key)?, type_name::<T>() == "str");
         match key.kind {
             Kind::Null | Kind::Compound => self.inner.pass.needs(Form::Binary),
-            Kind::Scalar if self.inner.is_buffered => self.inner.pass.needs(Form::Doubtful),
+            Kind::Scalar if self.inner.is_buffered || !self.lends => self.inner.pass.needs(Form::Doubtful),
             Kind::Scalar | Kind::Text => {}
         }
         self.inner.is_buffered |= is_field;

@@ -161,11 +161,16 @@ pub fn read_into<'de, T: DeserializeOwned, D: Deserializer<'de>>(
 ///
 /// # Errors
 /// When the bytes are no such state.
-pub fn load<T: DeserializeOwned + Send>(
+pub fn load<T: Serialize + DeserializeOwned + Send>(
     state: &mut T,
     from: &mut dyn Read,
     json: &Json<T>,
 ) -> io::Result<()> {
+    // `serde` would load the first items of a list into those of the factory, and leave them their skipped fields. An error leaves some
+    // lists as they are.
+    let mut emptied = Vec::new();
+    let _ = write::write_without_items(state, &mut emptied)
+        .and_then(|()| read::read(&emptied[..], JSON_DEPTH, state));
     let mut from = BufReader::new(from);
     if from.fill_buf()?.first() != MAGIC.first() {
         return (json.read)(from, state);

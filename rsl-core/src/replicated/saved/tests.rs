@@ -190,9 +190,16 @@ fn only_a_list_that_the_state_holds_has_an_order() {
         #[serde(serialize_with = "through_a_list")] HashMap<u8, u8>,
         Converted,
         ByHand,
+        Sliced,
     );
+    struct Sliced(HashMap<u8, u8>);
+    impl Serialize for Sliced {
+        fn serialize<S: Serializer>(&self, into: S) -> Result<S::Ok, S::Error> {
+            into.serialize_newtype_struct("Sliced", Vec::from_iter(self.0.clone()).as_slice())
+        }
+    }
     let map = || HashMap::from_iter((0..50).zip(1..));
-    let tables = || Tables(map(), map(), Converted(map()), ByHand(map()));
+    let tables = || Tables(map(), map(), Converted(map()), ByHand(map()), Sliced(map()));
     assert_eq!(digest(&tables()), digest(&tables()));
 
     #[derive(Serialize)]
@@ -292,6 +299,8 @@ fn a_skipped_field_keeps_what_the_factory_has_given_it() {
         let (copy,) = loaded((Limited { numbers: vec![5.0, 6.0], longest: 20 },), &bytes).unwrap();
         assert_eq!((copy.numbers, copy.longest), (vec![number], 20));
     }
+    let of_factory = vec![Limited { numbers: Vec::new(), longest: 20 }];
+    assert_eq!(loaded(of_factory, &saved(&vec![Limited::default()])).unwrap()[0].longest, 0);
 }
 
 #[test]

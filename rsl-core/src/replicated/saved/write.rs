@@ -13,13 +13,19 @@ use super::Error;
 pub(super) const SOME: u64 = 22_098;
 
 pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
-    state.serialize(&mut Writer { encoder: Encoder::from(into), somes: 0 })
+    state.serialize(&mut Writer { encoder: Encoder::from(into), somes: 0, has_items: true })
+}
+
+/// Writes a state as if all its lists were empty.
+pub(super) fn write_without_items(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
+    state.serialize(&mut Writer { encoder: Encoder::from(into), somes: 0, has_items: false })
 }
 
 struct Writer<W: Write> {
     encoder: Encoder<W>,
     /// The number of options that directly enclose the next value.
     somes: usize,
+    has_items: bool,
 }
 
 /// A list or a map. `ends` counts those that end with it.
@@ -150,6 +156,15 @@ impl<'a, W: Write> ser::Serializer for &'a mut Writer<W> {
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a, W>, Error> {
         self.begin(None, Header::Array(None))
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
+        let (count, mut parts) = (if self.has_items { usize::MAX } else { 0 }, self.serialize_seq(None)?);
+        items
+            .into_iter()
+            .take(count)
+            .try_for_each(|item| ser::SerializeSeq::serialize_element(&mut parts, &item))?;
+        ser::SerializeSeq::end(parts)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Parts<'a, W>, Error> {
