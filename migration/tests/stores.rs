@@ -160,7 +160,7 @@ async fn stopped_set() -> (Set, usize, PathBuf) {
     set = set.with(|settings| settings.setup(|setup| setup.set("admin", "socket").unwrap())).await;
     set.write(&0).await;
     let leader = set.leader().await;
-    let checkpoint = set.member(leader).checkpoint().await.unwrap();
+    set.member(leader).checkpoint().await.unwrap();
     let leaving = set.member(leader).members()[(leader + 1) % 3].id();
     set.member(leader).remove_member(leaving).await.unwrap();
     for more in [2, 4, 8] {
@@ -172,7 +172,8 @@ async fn stopped_set() -> (Set, usize, PathBuf) {
     for member in 0..3 {
         set.stop((leader + member) % 3).await;
     }
-    (set, leader, checkpoint.parent().unwrap().to_owned())
+    let directory = set.directory(leader).join("log").join(leader.to_string());
+    (set, leader, directory)
 }
 
 #[test]
