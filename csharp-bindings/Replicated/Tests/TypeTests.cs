@@ -5,7 +5,6 @@ using System.Collections.Frozen;
 using System.Collections.Immutable;
 using System.Collections.ObjectModel;
 using System.Numerics;
-using System.Runtime.CompilerServices;
 using System.Text;
 using System.Text.Json;
 using System.Text.Json.Nodes;
@@ -212,7 +211,7 @@ static class TypeTests
     static async Task ADirectoryOfTheFirstJsonStateOpens()
     {
         using Place place = new();
-        string kept = Path.Join(Path.GetDirectoryName(Source()), "../../../rsl-core/tests/directories/dotnet-json-state");
+        string kept = Path.Join(Environment.GetEnvironmentVariable("KEPT_DIRECTORIES"), "dotnet-json-state");
         string own = Directory.CreateDirectory(Path.Join(place.Path, "1")).FullName;
         Array.ForEach(Directory.GetFiles(kept), file => File.Copy(file, Path.Join(own, Path.GetFileName(file))));
         await using var member = await Replicated.StartAsync<Archive>(place.Alone());
@@ -238,8 +237,6 @@ static class TypeTests
         await using var later = await Replicated.StartAsync(place.Alone(), () => new Function<Noted, Noted>(_ => new("again")));
         Equal(new Noted("a"), await later.WriteWithKeyAsync("k", TimeSpan.FromHours(1), new Noted("a")));
     }
-
-    static string Source([CallerFilePath] string path = "") => path;
 
     static ulong Digest<T>(T value) => new Holder<Box<T>> { Data = { Value = value } }.Digest();
 

@@ -40,7 +40,8 @@ pub(crate) fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) 
     // The tests mostly wait.
     std::thread::scope(|scope| {
         let published = scope.spawn(|| user.publish(natives));
-        let tests = steps::test_command(&mut user.program("Tests"));
+        let kept = root().join("rsl-core/tests/directories");
+        let tests = steps::test_command(user.program("Tests").env("KEPT_DIRECTORIES", kept));
         published.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(tests)
     })
 }

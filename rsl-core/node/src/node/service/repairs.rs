@@ -131,7 +131,13 @@ impl Service {
 
     /// What a repair waits for while the application has no state.
     pub(crate) fn awaited_repair(&self, cx: &Context<impl Consensus>) -> Option<String> {
-        if let Some((position, members)) = self.awaited_skip(cx) {
+        if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) {
+            return Some(
+                "it needs the state of another member, and all that have one run a newer build: upgrade this member too, or roll one \
+                 of them back (see docs/SERVICES.md#upgrade-your-service)"
+                    .to_owned(),
+            );
+        } else if let Some((position, members)) = self.awaited_skip(cx) {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
             let others = if members.is_empty() {
                 String::new()
@@ -143,11 +149,6 @@ impl Service {
             ));
         }
         match cx.state.service.repairs.lock().pending {
-            _ if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) => Some(
-                "it needs the state of another member, and all that have one run a newer build: upgrade this member too, or roll one \
-                 of them back (see docs/SERVICES.md#upgrade-your-service)"
-                    .to_owned(),
-            ),
             Some(Repair::TakeState(source)) if cx.state.progress.lacks_state() => Some(format!(
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
