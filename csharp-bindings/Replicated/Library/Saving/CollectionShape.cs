@@ -71,7 +71,7 @@ internal sealed class CollectionShape : Shape
     /// <summary>What JSON alone gives to a place of this type.</summary>
     private CollectionShape Usual => field ??= CanBuild ? this : UsualType() is Type usual && usual.IsAssignableTo(Type) ? (CollectionShape)Of(usual) : this;
 
-    /// <summary>Behind an interface, a program cannot tell the collections of one family apart.</summary>
+    /// <summary>In a field of an interface type, a program cannot tell the collections of one family apart.</summary>
     private object Family => Sorts ? Type : isMap ? nameof(isMap) : isSet ? nameof(isSet)
         : add is null || Type.Name == "List`1" ? (isStack || Type.Name == "ImmutableQueue`1" ? Type : nameof(IList)) : Type;
 

@@ -32,7 +32,7 @@ internal sealed class Digester : Walk
 
     /// <summary>
     /// A field that a later build adds has the same value in all objects of its class. So such a field does not count if the objects differ
-    /// in another one. An enum does not count even then, because its initial value changes when a later build puts another name first.
+    /// in another one. An enum field with one value never counts, because a later build may change its initial value by putting another name first.
     /// </summary>
     internal static ulong Of(object? data, Shape shape)
     {

@@ -142,7 +142,7 @@ internal sealed class UnsavableShape(Type type, string flaw) : Shape(type)
     internal override ulong Hash(object value, Digester digester) => 0;
 }
 
-/// <summary>A read-only wrapper, which is saved as the collection behind it.</summary>
+/// <summary>A read-only wrapper, which is saved as the collection that it wraps.</summary>
 internal sealed class ViewShape(Type type) : Shape(type)
 {
     private readonly PropertyInfo inner = type.GetProperties(Declared).First(property => property.Name is "Items" or "Dictionary" or "Set");
