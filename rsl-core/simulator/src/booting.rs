@@ -92,6 +92,7 @@ impl World<'_> {
             refused_loads,
             list: known.list.as_deref().filter(|_| is_listed),
             has_suffered: known.has_suffered,
+            has_lost_way_back: known.has_lost_way_back,
             standing: known.standing,
             now: self.now,
         };
@@ -173,6 +174,19 @@ impl World<'_> {
                 self.nodes[node].disk.crash(Crash::Kill, &mut self.rng);
                 self.note_service_end(node, &why)?;
                 let pause = self.rng.millis(100, 1_000);
+                self.after(pause, Event::Start(node));
+                Ok(())
+            }
+            Err(NoStart::NoWayBack) => {
+                self.trace.note(self.now, &[70, node as u64], || format!("node {node} has no way back"));
+                self.counts.refused += 1;
+                self.nodes[node].disk.disarm();
+                self.nodes[node].disk.crash(Crash::Kill, &mut self.rng);
+                // The operator treats it as a lost disk, as the manual says, once the set can afford one.
+                if self.may_lose(node) && self.would_notice_wipe(node) {
+                    self.wipe(node);
+                }
+                let pause = self.rng.millis(100, 5_000);
                 self.after(pause, Event::Start(node));
                 Ok(())
             }

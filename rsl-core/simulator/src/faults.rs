@@ -155,6 +155,7 @@ impl World<'_> {
                     None
                 };
                 self.nodes[node].has_suffered |= done.is_some();
+                self.nodes[node].has_lost_way_back |= done.is_some() && self.release.has_reached(node);
                 if harm == Harm::SmallFile {
                     self.nodes[node].written = Written::default();
                     self.note_identity_loss();

@@ -110,6 +110,7 @@ impl World<'_> {
     pub(super) fn note_loss(&mut self, node: usize, loss: Loss) {
         self.nodes[node].standing = Standing::Lost;
         self.nodes[node].has_suffered = true;
+        self.nodes[node].has_lost_way_back = loss != Loss::Disk && self.release.has_reached(node);
         self.nodes[node].needs_progress =
             matches!(loss, Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog);
         self.nodes[node].written = Written::default();

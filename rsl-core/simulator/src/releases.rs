@@ -1,6 +1,6 @@
 //! A new build of the service, which an operator rolls out as the manual says and takes back. All other faults of the plan continue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rsl_core_node::Order;
@@ -29,6 +29,14 @@ pub(super) struct Release {
     heard_since: BTreeMap<(usize, usize), Decree>,
     /// How many records of a spoiled state have been checked.
     checked_records: usize,
+    /// The nodes that have been given the new build at some time.
+    upgraded: BTreeSet<usize>,
+}
+
+impl Release {
+    pub(super) fn has_reached(&self, node: usize) -> bool {
+        self.upgraded.contains(&node)
+    }
 }
 
 fn is_spoiled(process: &Process) -> bool {
@@ -73,6 +81,7 @@ impl World<'_> {
             }
             let build = &mut self.nodes[node].build;
             (build.flaw, build.version) = (Some((flaw, self.course.proposed)), self.course.sound_version + 1);
+            self.release.upgraded.insert(node);
             self.restart_for_release(node);
         }
         if is_over && flaw == Flaw::AppliesAtSeveral {

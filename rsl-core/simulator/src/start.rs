@@ -44,6 +44,8 @@ pub(super) enum NoStart {
     Refused(String),
     /// The store does not fit a directory that has lost data. The operator empties the store, as the message says.
     Store,
+    /// A fault of the disk has left only checkpoints of a newer build.
+    NoWayBack,
     /// The member has lost its store, and has nobody to copy a state from.
     NoSource,
     /// The service has a mistake, or is too old for its set.
@@ -81,6 +83,7 @@ pub(super) struct Start<'a> {
     pub(super) list: Option<&'a MemberSet>,
     /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
+    pub(super) has_lost_way_back: bool,
     pub(super) standing: Standing,
     pub(super) now: Instant,
 }
@@ -128,6 +131,11 @@ impl Start<'_> {
             {
                 let version = checker.population.set_version();
                 return Err(NoStart::Service(format!("the set has version {version} by now: {error}")));
+            }
+            Err(error)
+                if self.has_lost_way_back && error.to_string().contains("a newer build, of version") =>
+            {
+                return Err(NoStart::NoWayBack);
             }
             Err(error) => return Err(failed(&error)),
         };

@@ -83,6 +83,8 @@ pub(super) struct Node {
     pub(super) durable_log: Option<rsl_core_protocol::types::Decree>,
     /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
+    /// It has suffered after a newer build had run on it, so it may lack the files that were kept for the earlier build.
+    pub(super) has_lost_way_back: bool,
     /// The application refused checkpoints at the last start.
     pub(super) has_refused: bool,
     /// Only `progress.dat` shows that the directory has lost data, and no start has read that file yet.
@@ -272,6 +274,7 @@ impl<'a> World<'a> {
             written: Written::default(),
             durable_log: None,
             has_suffered: false,
+            has_lost_way_back: false,
             has_refused: false,
             needs_progress: false,
             is_stranded: false,

@@ -168,6 +168,11 @@ impl<'a> World<'a> {
         let (mut forged, mut executed_at) = (None, None);
         while self.now < until {
             self.step_of_new_set()?;
+            let is_candidate = |process: &Process| process.core().role() == Role::Preparing;
+            if forged.is_some() && executed_at.is_none() && self.processes().any(is_candidate) {
+                // The election may choose the forged vote for all members, or replace it.
+                return Ok(());
+            }
             // A member that is no secondary yet ignores the vote, and fetches the right one.
             let follows =
                 |process: &&mut Process| forged.is_some() || process.core().role() == Role::Secondary;
