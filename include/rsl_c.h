@@ -96,7 +96,7 @@
 #define RSL_ABI_MAJOR 1
 
 // Additions.
-#define RSL_ABI_MINOR 18
+#define RSL_ABI_MINOR 19
 
 // Alone in its decree.
 #define RSL_REQ_EXCLUSIVE 1

@@ -100,7 +100,7 @@ template <class Command, class Answer> struct Answered : Applied<Command> {
 template <class T, class Command, class Answer> struct Update {
     std::optional<T> state;
     std::vector<Answered<Command, Answer>> changes;
-    Position next;  // The subscription continues here.
+    Position next;  // The subscription continues here. The index also names the history of the set.
 };
 
 // What all members know about a command while they apply it.
@@ -174,6 +174,7 @@ enum class Code {
     OtherCommand = RSL_OUTCOME_OTHER_COMMAND,
     KeysFull = RSL_OUTCOME_KEYS_FULL,
     Cancelled = RSL_OUTCOME_CANCELLED,  // The wait has ended by a Cancellation. A call with an effect continues.
+    Stale = 101,  // For read_recent, this member has no state or has not been current within the age.
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
     Reentrant = RSL_E_REENTRANT,  // A callback has made a call that could wait for that callback.
     Exception = RSL_E_CALLBACK,   // The function of a read has thrown, or a command of the stream cannot be decoded.
@@ -202,7 +203,7 @@ public:
     // Whether a repeat is harmless, and whether it is worth it.
     Advice advice() const noexcept {
         const bool passes = code_ == Code::NotLeader || code_ == Code::NotTaken || code_ == Code::Busy || code_ == Code::TooEarly ||
-                            code_ == Code::TimedOut || code_ == Code::KeysFull;
+                            code_ == Code::TimedOut || code_ == Code::KeysFull || code_ == Code::Stale;
         return !is_not_executed_ ? Advice::Unknown : passes ? Advice::Retry : Advice::Refused;
     }
     // After a failed write: the member that leads, or an empty text.
@@ -753,6 +754,7 @@ inline Error refusal(rsl_status status) {
     std::string text(rsl_last_error(nullptr, 0), '\0');
     rsl_last_error(text.data(), text.size() + 1);
     switch (status) {
+    case RSL_FAST_READ_STALE: return Error(Code::Stale, text, true);
     case RSL_E_ARGUMENT: return Error(Code::Invalid, text, true);
     case RSL_E_STATE: return Error(Code::Stopped, text, true);
     case RSL_E_CONFIG: return Error(Code::WrongSetting, text, true);
@@ -1918,15 +1920,15 @@ public:
     template <class Read> Call<detail::ReadResult<State, Read>> read(Read function) const {
         return read_as<detail::ReadResult<State, Read>>(std::move(function));
     }
-    // Calls the function on this thread with the state of this member, which may be old. It blocks while a batch is applied.
+    // Calls the function on this thread with a state that has every write which was answered more than max_age ago. It asks nobody, and gives
+    // Stale if this member has no state or has not been current within that age. The first call with an age below two seconds may fail at a
+    // healthy member. It blocks while a batch is applied.
+    template <class Read> Result<detail::ReadResult<State, Read>> read_recent(Timeout max_age, Read function) const {
+        return read_here(function, [&](auto call, void* ctx) { return rsl_replica_read_recent(handle(), detail::limit_of(max_age), call, ctx); });
+    }
+    // Like read_recent, with whatever state this member has. That may be of any age, or the empty state of a member with a new disk.
     template <class Read> Result<detail::ReadResult<State, Read>> read_local(Read function) const {
-        using T = detail::ReadResult<State, Read>;
-        return detail::attempt<T>([&] {
-            std::optional<Result<T>> value;
-            auto run = [&](const void* state) { value.emplace(detail::read_state<State>(function, state)); };
-            detail::with_callback<const void*>(run, [&](auto call, void* ctx) { return rsl_replica_read_local(handle(), call, ctx); });
-            return std::move(value).value();
-        });
+        return read_here(function, [&](auto call, void* ctx) { return rsl_replica_read_local(handle(), call, ctx); });
     }
     // Like read, and also gives the position from which stream continues the state that was read.
     template <class Read> Call<Followed<detail::ReadResult<State, Read>>> follow(Read function) const {
@@ -1934,15 +1936,16 @@ public:
         return read_as<Followed<detail::ReadResult<State, Read>>>(std::move(function));
     }
     // Completes with the next applied commands from a position on, or with none after the timeout. Any member can continue a stream. A
-    // reader that trails by more than the setting stream_memory gets FellBehind, and begins again with follow.
+    // reader that trails by more than the setting stream_memory gets FellBehind, and begins again with follow. A member that has not been
+    // current for the setting read_timeout gives TimedOut: call again, or continue at another member.
     Call<Portion<Command>> stream(Position from, Timeout timeout = std::chrono::seconds(30)) const {
         const rsl_position at{from.decree, from.index};
         return begin<Portion<Command>, detail::portion_of<Command>>(
             [&](auto done, void* ctx) { return rsl_replica_next(handle(), &at, detail::limit_of(timeout), done, ctx); });
     }
 
-    // Like stream, with the answers. Without a position, or if this member no longer has that command, it reads the state with the
-    // function instead, and waits through elections. Give the field next of each update to the next call, at any member.
+    // Like stream, with the answers. Without a position, or if this member no longer has that command, or the position is from
+    // before a recovery or a restore, it reads the state with the function instead. Give the field next of each update to the next call, at any member.
     template <class Read>
     Call<Update<detail::ReadResult<State, Read>, Command, Answer>> subscribe(std::optional<Position> from, Read function,
                                                                              Timeout timeout = std::chrono::seconds(30)) const {
@@ -2077,6 +2080,16 @@ private:
     template <class T = void, Result<T> (*convert)(const rsl_outcome&) = detail::nothing, class Send> Call<T> begin(Send to_library) const {
         return send<T>(new detail::Converted<T, convert>, to_library);
     }
+    template <class Read, class Lend> Result<detail::ReadResult<State, Read>> read_here(Read& function, Lend lend) const {
+        using T = detail::ReadResult<State, Read>;
+        return detail::attempt<T>([&] {
+            std::optional<Result<T>> value;
+            auto run = [&](const void* state) { value.emplace(detail::read_state<State>(function, state)); };
+            detail::with_callback<const void*>(run, lend);
+            return std::move(value).value();
+        });
+    }
+
     template <class T, class Read> Call<T> read_as(Read function) const {
         using Reading = detail::Reading<State, Read, T>;
         return send<T>(new Reading(std::move(function)),

@@ -337,6 +337,8 @@ typedef struct rsl_outcome {
   size_t answer_count;
   // Of rsl_replica_progress_changed, and otherwise NULL. Since ABI 1.16.
   const struct rsl_replica_progress *progress;
+  // For each command of a stream: the position from which a subscription continues after it. Since ABI 1.19.
+  const struct rsl_position *next_positions;
 } rsl_outcome;
 
 // Completes a call.
@@ -452,8 +454,16 @@ rsl_status RSL_CALL rsl_replica_read(const struct rsl_replica *replica,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Calls read with the state of this member, which may be old, before it returns. It blocks while a batch is applied. No callback that
-// has a state may call it.
+// Like rsl_replica_read_local, for a state that has every write which was answered more than max_age_ms ago. It asks nobody, and returns
+// RSL_FAST_READ_STALE if this member has no state or has not been current within that age. The first call with an age below two seconds
+// may fail at a healthy member. Since ABI 1.19.
+rsl_status RSL_CALL rsl_replica_read_recent(const struct rsl_replica *replica,
+                                            uint32_t max_age_ms,
+                                            rsl_read_fn read,
+                                            void *ctx);
+
+// Calls read with whatever state this member has, before it returns. That may be of any age, or the empty state of a member with a new
+// disk. It blocks while a batch is applied. No callback that has a state may call it.
 rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica,
                                            rsl_read_fn read,
                                            void *ctx);
@@ -468,16 +478,17 @@ rsl_status RSL_CALL rsl_replica_ended(const struct rsl_replica *replica,
                                       void *ctx);
 
 // Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
-// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory.
+// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory. A
+// member that has not been current for read_timeout gives RSL_OUTCOME_TIMED_OUT.
 rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
                                      const struct rsl_position *from,
                                      uint32_t timeout_ms,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Like rsl_replica_next. Without a position, or if this member no longer has that command or the set has not reached it, it works like
-// rsl_replica_read instead, and waits through elections. Give the position of each outcome to the next call, at any member.
-// Since ABI 1.16.
+// Like rsl_replica_next. Without a position, or if this member no longer has that command or the position is from before a recovery or a
+// restore, it works like rsl_replica_read instead. Give the position of each outcome to the next call, at any member. Its index also names
+// the history of the set. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           const struct rsl_position *from_or_null,
                                           uint32_t timeout_ms,

@@ -135,3 +135,9 @@ fn the_sample_is_short_and_serves_at_every_member() {
     }
     set.into_iter().try_for_each(Sample::end).unwrap();
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_member_lives_in_a_daemon_whose_worker_outlives_it() {
+    passes("daemon");
+}

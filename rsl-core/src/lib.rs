@@ -60,6 +60,7 @@
 //! | [`settings`] | all settings, also by name | `replica` |
 //! | [`runtime`] | the threads and the journal that replicas share | `replica` |
 //! | [`metrics`] | figures and health for Prometheus | `replica`; its server needs `metrics-server` |
+//! | [`log`] | a diagnostic log that cannot stop a member | `log` |
 //! | [`types`] | decrees, member ids, member sets | |
 //!
 //! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these are on by default.
@@ -71,6 +72,8 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 
+#[cfg(feature = "log")]
+pub mod log;
 #[cfg(feature = "replica")]
 pub mod metrics;
 #[cfg(feature = "replica")]
@@ -86,6 +89,9 @@ pub mod testing;
 
 #[doc(inline)]
 pub use rsl_core_protocol::{types, wire::checksum};
+#[cfg(feature = "replica")]
+#[doc(hidden)]
+pub use rsl_core_system::descriptors;
 #[cfg(feature = "replica")]
 use rsl_core_system::{limits, threads};
 // The internals, for tools and for programs that were written against earlier releases.

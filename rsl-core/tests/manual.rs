@@ -36,7 +36,7 @@ fn settings(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Settings
 
 #[tokio::main]
 async fn main() -> StoreResult<()> {
-    tracing_subscriber::fmt().with_max_level(tracing_subscriber::filter::LevelFilter::WARN).init();
+    rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (id, addresses) = arguments.split_first().ok_or("usage: ID ADDRESS...")?;
     let data = Path::new("data");

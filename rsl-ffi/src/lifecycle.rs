@@ -203,6 +203,7 @@ fn start(
     machine.handle.store((&raw const *handle).addr(), Ordering::Relaxed);
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
     let started = cancellable(|| {
+        crate::system::keep_descriptors_from_children();
         let replica = Replica::start(setup, application).map_err(fail)?;
         let is_given_up = is_cancelled() || machine.is_muted();
         machine.set_life(Life::Running { own_threads, keep_process: is_given_up });

@@ -23,7 +23,7 @@ use crate::types::{
 /// Changes that break callers.
 pub const RSL_ABI_MAJOR: u32 = 1;
 /// Additions.
-pub const RSL_ABI_MINOR: u32 = 18;
+pub const RSL_ABI_MINOR: u32 = 19;
 
 /// The longest wait for idle threads. One may hang on a disk or in a look-up.
 const THREADS_END: Duration = Duration::from_secs(5);

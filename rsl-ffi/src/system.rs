@@ -22,6 +22,31 @@ pub(crate) fn notice_forks() {
 #[cfg(windows)]
 pub(crate) const fn notice_forks() {}
 
+/// Takes the locks, listeners and connections of the library away from each child of `fork`, which may outlive this process.
+#[cfg(unix)]
+pub(crate) fn keep_descriptors_from_children() {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    extern "C" fn in_child() {
+        rsl_core::descriptors::for_each_not_inherited(|number| {
+            // SAFETY: a child of `fork` may make these calls, and has no thread that uses the descriptor. Its number stays taken, so a
+            // destructor at the child's exit closes no file of the program.
+            unsafe {
+                let placeholder = libc::open(c"/".as_ptr(), libc::O_RDONLY);
+                if libc::dup2(placeholder, number) < 0 {
+                    libc::close(number);
+                }
+                libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC);
+                libc::close(placeholder);
+            }
+        });
+    }
+    // SAFETY: the handler neither locks nor allocates.
+    ONCE.call_once(|| _ = unsafe { libc::pthread_atfork(None, None, Some(in_child)) });
+}
+
+#[cfg(windows)]
+pub(crate) const fn keep_descriptors_from_children() {}
+
 /// Threads of the standard library have this stack.
 const LEAST_STACK: usize = 2 << 20;
 

@@ -23,6 +23,7 @@ inline void results() {
     // A call that is dropped still takes effect, and one that is complete runs its callback at once.
     static_cast<void>(bank.write(add(1)));
     CHECK(soon([&] { return bank.read_local(total_of).value() == 8; }));
+    CHECK(soon([&] { return bank.read_recent(1h, total_of).ok(); }) && bank.read_recent(1h, total_of).value() == 8);
     auto done = bank.read(total_of);
     done = bank.read(&Bank::total);
     CHECK(soon([&] { return done.is_done(); }));

@@ -6,6 +6,7 @@
 
 #include "bad_input.h"
 #include "calls.h"
+#include "daemon.h"
 #include "sets.h"
 #include "types.h"
 #include "web.h"
@@ -18,6 +19,9 @@ int main(int count, char** words) {
         {"stopped", stopped}, {"writes", writes},   {"stream", stream},     {"versions", versions},     {"destruction", destruction},
         {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},           {"builds", builds},
         {"mistakes", mistakes}, {"web", web}, {"types", types}, {"kept", kept_directory},
+#ifdef __linux__
+        {"daemon", in_a_daemon},
+#endif
 #ifdef __cpp_impl_coroutine
         {"coroutines", coroutines},
 #endif

@@ -54,6 +54,9 @@ public enum Failure
 
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
     WrongSetting = 100,
+
+    /// <summary>For ReadRecent, this member has no state or has not been current within the age.</summary>
+    Stale = 101,
 }
 
 /// <summary>What a caller should do after a failure.</summary>
@@ -83,7 +86,7 @@ public sealed class ReplicatedException : Exception
 
     /// <summary>Whether a repeat is harmless, and whether it is worth it.</summary>
     public Advice Advice => !IsNotExecuted ? Advice.Unknown
-        : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull ? Advice.Retry
+        : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull or Failure.Stale ? Advice.Retry
         : Advice.Refused;
 
     /// <summary>After a failed write: the id of the member that leads, if one is known.</summary>

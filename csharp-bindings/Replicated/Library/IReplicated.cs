@@ -86,7 +86,17 @@ public interface IReplicated<out TState> : IReplicated
     /// <summary>Reads a state that contains every write that was answered before this call, at any member.</summary>
     Task<T> ReadAsync<T>(Func<TState, T> read, CancellationToken cancellationToken = default);
 
-    /// <summary>Reads the state of this member on this thread. It may be old. The call blocks while a batch is applied.</summary>
+    /// <summary>
+    /// Reads a state that contains every write that was answered longer ago than the given age. The call asks nobody, runs on this thread, and
+    /// blocks while a batch is applied. The first call with an age below two seconds may fail at a healthy member.
+    /// </summary>
+    /// <exception cref="ReplicatedException">This member has no state, or has not been current within that age.</exception>
+    /// <remarks>It has a body so that a program's own implementation of this interface, such as a test double, needs none.</remarks>
+    T ReadRecent<T>(TimeSpan maxAge, Func<TState, T> read) => throw new NotSupportedException();
+
+    /// <summary>
+    /// Like <see cref="ReadRecent"/>, with whatever state this member has. That may be of any age, or the empty state of a member with a new disk.
+    /// </summary>
     T ReadLocal<T>(Func<TState, T> read);
 
     /// <summary>Reads like <see cref="ReadAsync"/>, and also returns the position from which StreamAsync continues that state.</summary>

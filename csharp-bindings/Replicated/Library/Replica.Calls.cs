@@ -187,6 +187,13 @@ internal sealed class Replica<TState>(Application application, object? owner = n
         return Read(reader, (in outcome) => (reader.Take(), outcome.Position), cancellationToken);
     }
 
+    public T ReadRecent<T>(TimeSpan maxAge, Func<TState, T> read)
+    {
+        ArgumentOutOfRangeException.ThrowIfLessThan(maxAge, TimeSpan.Zero);
+        uint age = (uint)Math.Min(maxAge.TotalMilliseconds, uint.MaxValue);
+        return Collect(ReaderOf(read), (handle, context) => Native.rsl_replica_read_recent(handle, age, Call.ReadCallback, context)).Take();
+    }
+
     public T ReadLocal<T>(Func<TState, T> read) =>
         Collect(ReaderOf(read), static (handle, context) => Native.rsl_replica_read_local(handle, Call.ReadCallback, context)).Take();
 

@@ -92,13 +92,14 @@ public static class ReplicatedExtensions
 
     /// <summary>
     /// Returns what a function reads from the state, and then each later command with its answer. Whenever this member no longer
-    /// has the next command, it returns the state again. It waits through elections, and ends only when the member's host begins to stop.
+    /// has the next command, or the position is from before a recovery or a restore, it returns the state again. It waits through elections,
+    /// and ends when the member's host begins to stop.
     /// </summary>
     /// <param name="member">The member.</param>
     /// <param name="read">It works as in ReadAsync. Name the type of its parameter, as in (Store store) => store.Count.</param>
     /// <param name="from">The position Next of an earlier subscription, which this one then continues.</param>
     /// <param name="cancellationToken">It ends the subscription.</param>
-    /// <exception cref="ReplicatedException">The member has ended.</exception>
+    /// <exception cref="ReplicatedException">The member has ended, or has not been current for the setting ReadTimeout.</exception>
     public static async IAsyncEnumerable<Update<T, TCommand, TAnswer>> SubscribeAsync<TState, T, TCommand, TAnswer>(
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
         Func<TState, T> read,
@@ -112,9 +113,9 @@ public static class ReplicatedExtensions
         while (true)
         {
             Reader<TState, T> reader = new(read);
-            ReadCall<((Applied<byte[]>[], Position), byte[]?[])> call = new(
-                replica.Application, reader, static (in outcome) => (Portion(in outcome), Answers(in outcome)));
-            Task<((Applied<byte[]>[], Position), byte[]?[])> outcome =
+            ReadCall<((Applied<byte[]>[], Position), byte[]?[], Position[])> call = new(
+                replica.Application, reader, static (in outcome) => (Portion(in outcome), Answers(in outcome), NextPositions(in outcome)));
+            Task<((Applied<byte[]>[], Position), byte[]?[], Position[])> outcome =
                 replica.Begin(call, (handle, context) => Subscribe(handle, from, context), either.Token);
             await ((Task)outcome).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
             cancellationToken.ThrowIfCancellationRequested();
@@ -122,16 +123,16 @@ public static class ReplicatedExtensions
             {
                 yield break;
             }
-            ((Applied<byte[]>[] portion, Position next), byte[]?[] answers) = await outcome.ConfigureAwait(false);
+            ((Applied<byte[]>[] portion, Position next), byte[]?[] answers, Position[] positions) = await outcome.ConfigureAwait(false);
             if (reader.HasRead)
             {
                 yield return new(next, HasState: true, reader.Take(), default, HasAnswer: false, default);
             }
-            foreach (((Position at, DateTimeOffset time, bool hasCommand, byte[]? bytes), byte[]? encoded) in portion.Zip(answers))
+            foreach (((Position at, DateTimeOffset time, bool hasCommand, byte[]? bytes), byte[]? encoded, Position after) in portion.Zip(answers, positions))
             {
                 cancellationToken.ThrowIfCancellationRequested();
                 Applied<TCommand> applied = new(at, time, hasCommand, hasCommand ? binding.DecodeCommand(bytes) : default);
-                yield return new(at.Next(), HasState: false, default, applied, binding.TryDecodeAnswer(encoded, out TAnswer? answer), answer);
+                yield return new(after, HasState: false, default, applied, binding.TryDecodeAnswer(encoded, out TAnswer? answer), answer);
             }
             from = next;
         }
@@ -141,7 +142,7 @@ public static class ReplicatedExtensions
     /// Returns the applied commands from a position on, in order and each once, without an end. FollowAsync gives the first position,
     /// and <see cref="Position.Next"/> continues a stream at any member.
     /// </summary>
-    /// <exception cref="ReplicatedException">The reader has fallen behind, or the member has ended.</exception>
+    /// <exception cref="ReplicatedException">The reader has fallen behind, or the member has ended or is cut off.</exception>
     public static async IAsyncEnumerable<Applied<TCommand>> StreamAsync<TCommand, TAnswer>(
         this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
         Position from,
@@ -195,6 +196,9 @@ public static class ReplicatedExtensions
         }
         return answers;
     }
+
+    private static unsafe Position[] NextPositions(in Native.Outcome outcome) =>
+        new ReadOnlySpan<Position>(outcome.NextPositions, (int)outcome.CommandCount).ToArray();
 
     /// <summary>It only copies the commands, because all answers of the member wait for this thread.</summary>
     private static unsafe (Applied<byte[]>[], Position) Portion(in Native.Outcome outcome)

@@ -12,6 +12,9 @@ static class CallTests
         IReplicated<Bank> follower = set[(leader + 1) % 3], other = set[(leader + 2) % 3];
         Equal(7, await follower.WriteAsync(new Deposit(7)));
         Equal(7, follower.ReadLocal(bank => bank.Total));
+        await follower.ReadyAsync();
+        Equal(7, follower.ReadRecent(TimeSpan.FromHours(1), bank => bank.Total));
+        Equal(Failure.Stale, (await Throws<ReplicatedException>(() => Task.FromResult(follower.ReadRecent(TimeSpan.Zero, bank => bank.Total)))).Failure);
         Equal(7, await other.ReadAsync(bank => bank.Total));
 
         Equal(5, await follower.WriteOnceAsync(new(9, 2), new Withdraw(2)));

@@ -36,6 +36,7 @@ static class SampleTests
         {
             await Task.WhenAll(Healthy(0), Healthy(1), Healthy(2));
             Equal(HttpStatusCode.NotFound, (await client.GetAsync(Url(0))).StatusCode);
+            string last;
             using (StreamReader events = new(await client.GetStreamAsync(Url(0, "changes"))))
             {
                 Equal("event: state", await events.ReadLineAsync());
@@ -45,6 +46,18 @@ static class SampleTests
                 {
                 }
                 Contains("\"value\":\"red\"", await events.ReadLineAsync());
+                last = (await events.ReadLineAsync())!["id: ".Length..];
+            }
+            // Nobody writes, and the client still gets the head of the response.
+            using (HttpRequestMessage resume = new(HttpMethod.Get, Url(1, "changes")) { Headers = { { "Last-Event-ID", last } } })
+            using (HttpResponseMessage resumed = await client.SendAsync(resume, HttpCompletionOption.ResponseHeadersRead))
+            {
+                Equal("text/event-stream", resumed.Content.Headers.ContentType?.MediaType);
+            }
+            using (HttpRequestMessage large = new(HttpMethod.Put, Url(0)) { Content = new ByteArrayContent(new byte[40 << 20]) })
+            {
+                large.Headers.ExpectContinue = true;
+                Equal(HttpStatusCode.RequestEntityTooLarge, (await client.SendAsync(large)).StatusCode);
             }
             Equal("red", await client.GetStringAsync(Url(2)));
             // Each member ends in turn, until one has led at its end.

@@ -12,8 +12,8 @@ use rsl_core::format::{
 };
 use rsl_core::storage::tools::{journal_problem, read_chosen};
 use rsl_core::storage::{
-    CheckpointReader, Disk, IdentityAtStart, LegacyBarrier, Note, OsDisk, PlannedStart, Takeover, difference,
-    read_promise, read_record,
+    CheckpointReader, Disk, IdentityAtStart, LegacyBarrier, Note, PlannedStart, Takeover, ToolDisk,
+    difference, read_promise, read_record,
 };
 use rsl_core::types::{Ballot, Configuration, Decree, MemberSet, ProtocolVersion};
 use rsl_core::wire::Vote;
@@ -127,7 +127,9 @@ impl Args {
             report.changes = changes(&dir, start);
             report.no_way_back = way_back(&restart.legacy, start, &dir);
             report.no_way_back.extend(own_members(&dir, start));
-            report.changes.extend(Takeover::find(&OsDisk, &self.dir)?.iter().map(ToString::to_string));
+            report
+                .changes
+                .extend(Takeover::find(&ToolDisk::InPlace, &self.dir)?.iter().map(ToString::to_string));
             let shortfall = shortfall(&dir)?;
             // Earlier releases have left no guard in an empty directory.
             let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
@@ -141,7 +143,7 @@ impl Args {
             }));
         }
         report.no_way_back.splice(0..0, guard(&dir, restart.start().ok()));
-        if let Some(why) = difference(&OsDisk, &self.dir) {
+        if let Some(why) = difference(&ToolDisk::InPlace, &self.dir) {
             report.notes.retain(|note| *note != why);
             report.dangers.push(why);
         }
@@ -151,9 +153,11 @@ impl Args {
                 identity.member
             ));
         }
-        report.notes.extend(read_record(&OsDisk, &self.dir).ok().flatten().as_ref().and_then(kept_identity));
+        report.notes.extend(
+            read_record(&ToolDisk::InPlace, &self.dir).ok().flatten().as_ref().and_then(kept_identity),
+        );
         report.in_use = is_in_use(&dir);
-        if let Some(problem) = journal_problem(&OsDisk, &self.dir) {
+        if let Some(problem) = journal_problem(&ToolDisk::InPlace, &self.dir) {
             // The logs alone do not determine the state after a start.
             report.start = None;
             report.notes.retain(|note| *note != problem);
@@ -251,7 +255,9 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
     if theirs != number {
         reasons.push(format!("a legacy replica finds configuration {theirs}, this library {number}"));
     }
-    if read_promise(&OsDisk, &dir.path).is_ok_and(|promise| promise.promised > legacy.state.promised) {
+    if read_promise(&ToolDisk::InPlace, &dir.path)
+        .is_ok_and(|promise| promise.promised > legacy.state.promised)
+    {
         reasons.push(format!("{PROMISE_FILE} holds a promise that a legacy replica does not read"));
     }
     reasons
@@ -267,12 +273,13 @@ fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
     let changes_to_ours = |vote: &Vote| vote.reconfiguration().is_some_and(|members| is_ours(members));
     let saved = start.checkpoint.map(|checkpoint| checkpoint.decree);
     let open = |decree| {
-        CheckpointReader::open(&OsDisk, &dir.path.join(FileName::Checkpoint(decree).to_string())).ok()
+        CheckpointReader::open(&ToolDisk::InPlace, &dir.path.join(FileName::Checkpoint(decree).to_string()))
+            .ok()
     };
     let mut is_found = saved
         .and_then(open)
         .is_some_and(|reader| reader.header().configuration.iter().any(|own| is_ours(&own.members)));
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
     let end = read_chosen(&disk, &dir.path, saved.unwrap_or_default(), Decree(u64::MAX), &mut |vote| {
         is_found |= changes_to_ours(vote)
     });
@@ -289,7 +296,7 @@ fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
 
 /// Explains why the guard file exists, or why it should.
 fn guard(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<String> {
-    let found = LegacyBarrier::find(&OsDisk, &dir.path);
+    let found = LegacyBarrier::find(&ToolDisk::InPlace, &dir.path);
     match (found.map(|found| found.or(start.and_then(LegacyBarrier::in_history))), dir.is_guarded()) {
         (Ok(Some(why)), true) => {
             Some(format!("{LEGACY_GUARD_FILE} keeps a legacy replica from starting: {why}"))

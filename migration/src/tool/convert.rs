@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use rsl_core::storage::{Conversion, ConversionPlan, Disk, OsDisk, tools};
+use rsl_core::storage::{Conversion, ConversionPlan, Disk, ToolDisk, tools};
 use rsl_core::types::{Decree, Node, ProtocolVersion};
 use serde_json::json;
 
@@ -102,7 +102,7 @@ impl Args {
 
     fn convert(&self) -> io::Result<bool> {
         require_directory(&self.dir)?;
-        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
         let mut conversion = Conversion::new(&disk, &self.dir);
         self.members.iter().for_each(|List(nodes)| warn_about(nodes));
         conversion.truncate = self.truncate;

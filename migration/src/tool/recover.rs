@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rsl_core::format::{PROGRESS_FILE, Progress, Promise};
-use rsl_core::replica::{PrivateDisk, make_private};
+use rsl_core::replica::make_private;
 use rsl_core::storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
-use rsl_core::storage::{Disk, OsDisk, PlannedStart, Survivor};
+use rsl_core::storage::{Disk, PlannedStart, Survivor, ToolDisk};
 use rsl_core::types::{Decree, Node};
 
 use crate::common::output;
@@ -80,7 +80,7 @@ impl Args {
                 Err(why) => output::print_line(format_args!("{}: cannot be used: {why}", path.display())),
             }
         }
-        let best = match choose_survivor(&OsDisk, &survivors) {
+        let best = match choose_survivor(&ToolDisk::InPlace, &survivors) {
             Ok(best) => best,
             Err(why) => {
                 let label = if why == NoChoice::NoSurvivor { "" } else { "problem  " };
@@ -165,13 +165,13 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
     require_directory(path)?;
     let directory = WorkingDir::open(path)?;
-    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), is_host_directory(&directory)?);
+    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(ToolDisk::InPlace), is_host_directory(&directory)?);
     examine_survivor(&disk, path, &mut |state| is_usable(state, host))
 }
 
 /// Creates the new members' directories.
 fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
-    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
     create_directories(&*disk, into)?;
     let stage = tempfile::Builder::new().prefix("recover-").tempdir_in(into)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rsl_core::storage::{IdentityAtStart, Note, OsDisk};
+use rsl_core::storage::{IdentityAtStart, Note, ToolDisk};
 use serde_json::json;
 
 use crate::common::output;
@@ -45,7 +45,7 @@ impl Args {
         let mut identity = None;
         let pointer;
         if let Surveyed::Directory(dir) = &surveyed {
-            identity = Some(identity::to_json(&IdentityAtStart::read(&OsDisk, &dir.path)));
+            identity = Some(identity::to_json(&IdentityAtStart::read(&ToolDisk::InPlace, &dir.path)));
             let start = plan_start(dir, &Members::Assumed)?;
             for note in &start.notes {
                 // A file can be valid by itself and still contradict the others.

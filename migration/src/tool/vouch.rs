@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rsl_core::storage::OsDisk;
+use rsl_core::storage::ToolDisk;
 use rsl_core::storage::tools::vouch;
 
 use crate::common::output;
@@ -29,8 +29,8 @@ impl Args {
         let will_wait = || {
             WorkingDir::open(&self.directory).and_then(|dir| shortfall(&dir)).is_ok_and(|note| note.is_some())
         };
-        let vouched = match vouch(&OsDisk, &self.directory) {
-            Err(_) if will_wait() => rsl_core::storage::vouch(&OsDisk, &self.directory),
+        let vouched = match vouch(&ToolDisk::InPlace, &self.directory) {
+            Err(_) if will_wait() => rsl_core::storage::vouch(&ToolDisk::InPlace, &self.directory),
             vouched => vouched,
         };
         match vouched {

@@ -13,6 +13,7 @@ use super::queue::{Packet, SendQueue};
 use super::socket::{self, Quiet};
 use super::tls::{Mode, Session, Tls};
 use super::trunk::{self, NoLane};
+use crate::descriptors::NotInherited;
 use crate::engine::{ConnectionId, Direction, Origin};
 use crate::types::{Instant, MemberId};
 use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
@@ -67,6 +68,7 @@ pub(super) struct Connection {
     pub(super) writable: bool,
     /// Whether an event has announced the end of the stream. The connection must be read until the end appears.
     pub(super) ending: bool,
+    _not_inherited: NotInherited,
     socket: TcpStream,
     /// `None`: without TLS.
     tls: Option<Session>,
@@ -116,6 +118,7 @@ impl Connection {
             readable: false,
             writable: !connecting,
             ending: false,
+            _not_inherited: NotInherited::new(&socket),
             socket,
             tls,
             has_heard: false,
@@ -178,6 +181,11 @@ impl Connection {
     pub(super) fn end_lane(&mut self, error: &io::Error) {
         self.leave_lane(error);
         self.lane = None;
+    }
+
+    /// The address of this end.
+    pub(super) fn local_ip(&self) -> Option<std::net::IpAddr> {
+        self.socket.local_addr().ok().map(|address| address.ip())
     }
 
     /// Gives up the socket, for another use.

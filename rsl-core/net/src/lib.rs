@@ -55,7 +55,7 @@ pub mod trunk;
 mod waiting;
 
 use rsl_core_protocol::{engine, types, wire};
-use rsl_core_system::{limits, threads};
+use rsl_core_system::{descriptors, limits, threads};
 
 pub use deliver::NetEvent;
 pub use peer::PeerHealth;

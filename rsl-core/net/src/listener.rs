@@ -8,6 +8,7 @@ use mio::Interest;
 use mio::net::{TcpListener, TcpStream};
 
 use crate::address::of_socket;
+use crate::descriptors::NotInherited;
 use crate::limits;
 use crate::poller::Poller;
 use crate::types::{Instant, LogLimit};
@@ -20,6 +21,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The listener of the packet port or of the learn port.
 #[derive(Debug)]
 pub(crate) struct Listener {
+    _not_inherited: NotInherited,
     socket: TcpListener,
     /// The first `accept` registers the socket, on the thread that polls. The thread that starts a replica may end right
     /// afterwards, and Wine sometimes loses the poll requests of a thread that ends: the port would never accept.
@@ -33,7 +35,13 @@ impl Listener {
     /// The first `accept` is due at once.
     pub(crate) fn new(socket: std::net::TcpListener) -> Listener {
         let (socket, accept_at) = (TcpListener::from_std(socket), Some(Instant::default()));
-        Listener { socket, is_registered: false, accept_at, errors: LogLimit::default() }
+        Listener {
+            _not_inherited: NotInherited::new(&socket),
+            socket,
+            is_registered: false,
+            accept_at,
+            errors: LogLimit::default(),
+        }
     }
 
     pub(crate) fn address(&self) -> io::Result<SocketAddrV4> {

@@ -168,6 +168,28 @@ impl PacketService {
         }
     }
 
+    /// Sets the addresses of this replica's host name, if it listens on all addresses. It then calls its peers from one of them, and
+    /// replaces the connections that it has made from another one.
+    pub fn set_own_addresses(
+        &mut self,
+        now: Instant,
+        addresses: Vec<std::net::Ipv4Addr>,
+        events: &mut Vec<NetEvent>,
+    ) {
+        self.own_addresses = addresses;
+        let is_unlisted = |(remote, outbound): &(&SocketAddrV4, &Outbound)| {
+            let listed = socket::listed_source(&self.own_addresses, **remote).map(crate::address::real_ip);
+            listed.is_some() && outbound.connection.as_ref().is_some_and(|open| open.local_ip() != listed)
+        };
+        let unlisted: Vec<SocketAddrV4> =
+            self.outbound.all.iter().filter(is_unlisted).map(|(remote, _)| *remote).collect();
+        for remote in unlisted {
+            let reason =
+                std::io::Error::other("it does not come from the address of this replica's host name");
+            self.outbound_broke(now, remote, &reason.into(), events);
+        }
+    }
+
     /// Handles the end of an outbound connection. A replica of ours sends again what is not answered, and would send the queued
     /// packets twice. In legacy they wait for the next connection [WIRE-25].
     pub(super) fn outbound_broke(
@@ -353,7 +375,9 @@ impl PacketService {
         };
         outbound.last_attempt = now;
         outbound.next_attempt = now + RECONNECT_PAUSE;
-        let connect = || socket::connect(*self.settings.address.ip(), address);
+        let local =
+            socket::listed_source(&self.own_addresses, address).unwrap_or(*self.settings.address.ip());
+        let connect = || socket::connect(local, address);
         let connection = limits::open_reserved(connect).and_then(|socket| {
             let socket = TcpStream::from_std(socket);
             let registry = self.poller.registry();

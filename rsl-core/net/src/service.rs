@@ -39,6 +39,8 @@ pub struct PacketService {
     pub(super) settings: NetSettings,
     /// How long a connection may move nothing.
     pub(super) stall_timeout: Duration,
+    /// See [`set_own_addresses`](Self::set_own_addresses).
+    pub(super) own_addresses: Vec<std::net::Ipv4Addr>,
     pub(super) poller: Poller,
     pub(super) listener: Listener,
     pub(super) inbound: Inbounds,
@@ -89,6 +91,7 @@ impl PacketService {
             listener: Listener::new(socket),
             poller,
             stall_timeout: socket::STALL,
+            own_addresses: Vec::new(),
             inbound: Inbounds::new(),
             outbound: Outbounds::default(),
             peers: Peers::default(),

@@ -1,13 +1,13 @@
 //! Creates sockets: listeners with their retries, and outbound packet connections, each with its options.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
-use crate::address::real;
+use crate::address::{real, real_ip};
 use crate::limits;
 use crate::types::{Instant, LogLimit};
 
@@ -21,7 +21,7 @@ pub(super) const STALL: Duration = Duration::from_secs(5);
 
 /// This flag prevents SIGPIPE, which would end a C or C++ program. Rust's `write_vectored` does not set it.
 #[cfg(unix)]
-pub(super) const NO_SIGNAL: i32 = libc::MSG_NOSIGNAL;
+const NO_SIGNAL: i32 = libc::MSG_NOSIGNAL;
 #[cfg(not(unix))]
 const NO_SIGNAL: i32 = 0;
 
@@ -51,7 +51,7 @@ impl Write for Quiet<&mut mio::net::TcpStream> {
 
 impl Read for Quiet<&TcpStream> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer)
+        read_in_time(&SockRef::from(self.0), buffer)
     }
 }
 
@@ -61,12 +61,53 @@ impl Write for Quiet<&TcpStream> {
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        SockRef::from(self.0).send_vectored_with_flags(slices, NO_SIGNAL)
+        write_in_time(&SockRef::from(self.0), slices)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Reads from a blocking socket. See [`in_time`].
+pub(super) fn read_in_time(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
+    in_time(socket, (Socket::read_timeout, Socket::set_read_timeout), move || socket.read(buffer))
+}
+
+/// Writes to a blocking socket, and raises no signal. See [`in_time`].
+pub(super) fn write_in_time(socket: &Socket, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    in_time(socket, (Socket::write_timeout, Socket::set_write_timeout), || {
+        socket.send_vectored_with_flags(slices, NO_SIGNAL)
+    })
+}
+
+/// The functions that get and set one timeout of a socket.
+type Timeout = (fn(&Socket) -> io::Result<Option<Duration>>, fn(&Socket, Option<Duration>) -> io::Result<()>);
+
+/// Makes a call that the socket's timeout ends, also if signals interrupt it. A plain repeat would get the whole timeout again, which never
+/// passes while a profiler signals the thread.
+fn in_time(
+    socket: &Socket,
+    (get, set): Timeout,
+    mut call: impl FnMut() -> io::Result<usize>,
+) -> io::Result<usize> {
+    let is_interrupted = |result: &io::Result<usize>| {
+        result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted)
+    };
+    let begun = std::time::Instant::now();
+    let mut result = call();
+    if !is_interrupted(&result) {
+        return result;
+    }
+    let timeout = get(socket)?;
+    while is_interrupted(&result) {
+        result = match timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())) {
+            // A timeout of zero would mean none.
+            Some(left) if left < Duration::from_millis(1) => Err(io::ErrorKind::WouldBlock.into()),
+            left => set(socket, left).and_then(|()| call()),
+        };
+    }
+    set(socket, timeout).and(result)
 }
 
 /// The number of attempts to listen before the start fails [WIRE-6].
@@ -162,6 +203,39 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     Ok(socket.into())
 }
 
+/// The address from which a replica that listens on all addresses calls `remote`, if the system would choose another one. `listed` are the
+/// addresses of its host name, and peers accept its messages only from those.
+pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option<Ipv4Addr> {
+    let (first, remote) = (real_ip(*listed.first()?), real(remote));
+    let any: IpAddr =
+        if first.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    // Connecting a datagram socket sends nothing, and shows the route.
+    let source = |from: IpAddr| {
+        UdpSocket::bind((from, 0)).and_then(|socket| socket.connect(remote).and(socket.local_addr())).ok()
+    };
+    let usual = source(any)?.ip();
+    if listed.iter().any(|ip| real_ip(*ip) == usual) {
+        return None;
+    }
+    let fits = |ip: &Ipv4Addr| is_as_near(real_ip(*ip), usual, remote.ip()) && source(real_ip(*ip)).is_some();
+    listed.iter().copied().find(fits)
+}
+
+/// Whether `listed` is in a network that is at least as near to `remote` as that of `usual`. A name may lead to another network here than
+/// at the peers, such as to loopback.
+fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
+    let common_bits = |ip| match (ip, remote) {
+        (IpAddr::V4(ip), IpAddr::V4(remote)) => {
+            Some((ip.to_bits() ^ remote.to_bits()).leading_zeros().min(24))
+        }
+        (IpAddr::V6(ip), IpAddr::V6(remote)) => {
+            Some((ip.to_bits() ^ remote.to_bits()).leading_zeros().min(64))
+        }
+        _ => None,
+    };
+    listed.is_loopback() == remote.is_loopback() && common_bits(listed) >= common_bits(usual)
+}
+
 /// Lets a connection fail when the peer has acknowledged nothing for `limit`. An idle one is probed, which also keeps it known to
 /// firewalls. Linux itself would retry for a quarter of an hour. Windows gives up after about 20 s, or ten probes.
 pub(super) fn watch(socket: &mio::net::TcpStream, limit: Duration) {
@@ -181,4 +255,42 @@ fn is_in_progress(error: &io::Error) -> bool {
         return true;
     }
     error.kind() == io::ErrorKind::WouldBlock
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_do_not_prolong_a_timeout() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let socket = Socket::from(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        let (whole, mut calls) = (socket.read_timeout().unwrap(), 0);
+        let interrupted = || {
+            calls += 1;
+            assert!(calls <= 11, "the timeout has passed");
+            std::thread::sleep(Duration::from_millis(10));
+            Err(io::ErrorKind::Interrupted.into())
+        };
+        let result = in_time(&socket, (Socket::read_timeout, Socket::set_read_timeout), interrupted);
+        assert_eq!(
+            (result.unwrap_err().kind(), socket.read_timeout().unwrap()),
+            (io::ErrorKind::WouldBlock, whole)
+        );
+    }
+
+    #[test]
+    fn a_listed_address_is_used_unless_it_is_in_a_farther_network() {
+        let is_used = |listed: &str, usual: &str, remote: &str| {
+            is_as_near(listed.parse().unwrap(), usual.parse().unwrap(), remote.parse().unwrap())
+        };
+        assert!(is_used("10.9.0.101", "10.9.0.1", "10.9.0.2") && is_used("10.8.0.1", "10.9.0.1", "10.8.0.2"));
+        assert!(is_used("fd00::101", "fd00::1", "fd00::2"));
+        assert!(
+            !is_used("172.17.0.5", "10.9.0.1", "10.9.0.2")
+                && !is_used("127.0.1.1", "192.168.0.1", "10.9.0.2")
+        );
+        assert!(!is_used("fd00::101", "10.9.0.1", "10.9.0.2"));
+    }
 }

@@ -182,7 +182,10 @@ impl World<'_> {
             Fault::MoveDirectory { node, is_unmounted } => self.nodes[node].disk.move_away(is_unmounted),
             Fault::Unload { node } => match self.end(node) {
                 Some(end) if self.is_legacy(node) => self.command(end, Command::Stop(StopReason::Unloaded)),
-                Some(end) => self.ask_to_stop(end, StopReason::Unloaded),
+                Some(end) => {
+                    self.process(end).into_iter().for_each(|process| process.state.service.abandon());
+                    self.ask_to_stop(end, StopReason::Unloaded)
+                }
                 None => {}
             },
             Fault::CopyState { node, source } => return self.copy_state(node, source),

@@ -92,7 +92,7 @@ struct Families<'e, 'r> {
 /// The labels that tell the replicas of a process apart.
 fn labels(reading: &Reading) -> [Label; 2] {
     let node = &reading.node;
-    [("replica", node.id.to_string()), ("address", format!("{}:{}", node.ip, node.rsl_port))]
+    [("replica", node.id.to_string()), ("address", crate::settings::forms::address_of(node))]
 }
 
 impl Families<'_, '_> {
@@ -234,7 +234,9 @@ impl Families<'_, '_> {
             ];
             roles.map(|(name, role)| (name.to_owned(), reading.role == role)).into()
         })?;
-        self.counter("elections", "Elections that this replica started", |r| r.totals.elections)?;
+        self.counter("elections", "Elections that this replica started, without planned ones", |r| {
+            r.totals.elections
+        })?;
         self.gauge_of_loop("ballot", "The highest ballot number promised", |part| {
             Some(u64::from(part.status.promised.id))
         })?;

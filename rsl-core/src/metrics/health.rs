@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::replica::StopReason;
 use crate::replica::shared::{Life, Reading};
 use crate::runtime::Runtime;
+use crate::settings::forms::address_of;
 use crate::types::Escaped;
 
 /// A write or a loop that takes this long is stuck. A restart does not help one that is only slow.
@@ -44,7 +45,7 @@ impl Health {
             health.not_ready.push("no replica was started".to_owned());
         }
         for reading in readings {
-            let who = format!("replica {} at {}:{}", reading.node.id, reading.node.ip, reading.node.rsl_port);
+            let who = format!("replica {} at {}", reading.node.id, address_of(&reading.node));
             let line = |why| Escaped(format_args!("{who}: {why}")).to_string();
             match state(reading) {
                 State::Ready => {}
@@ -66,6 +67,11 @@ enum State {
 
 fn state(reading: &Reading) -> State {
     match &reading.life {
+        Life::Starting if let Some(address) = reading.awaited_port => {
+            return State::Waits(format!(
+                "it cannot listen on {address} yet: another process uses that port, or this machine does not have that address"
+            ));
+        }
         Life::Starting | Life::Reloaded => return State::Waits("it restores its state".to_owned()),
         Life::Ended { reason: StopReason::Unloaded, .. } => {
             return State::Waits("it was unloaded".to_owned());

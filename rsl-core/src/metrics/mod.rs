@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 
 pub use health::{Health, health};
 #[cfg(feature = "metrics-server")]
-pub use server::Server;
+pub use server::{Page, Server};
 
 use crate::runtime::Runtime;
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use super::Health;
+use crate::descriptors::{self, NotInherited};
 use crate::runtime::Runtime;
 
 /// A further connection ends the oldest one, so that a probe never waits for a place.
@@ -41,6 +43,37 @@ pub struct Server {
     thread: Option<JoinHandle<()>>,
 }
 
+/// What a server answers.
+#[derive(Clone)]
+enum Site {
+    Replicas(Runtime),
+    Pages(Arc<Pages>),
+}
+
+type Pages = dyn Fn(&str) -> Option<Page> + Send + Sync;
+
+/// An answer of [`Server::start_pages`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Page {
+    /// Its content type.
+    pub kind: &'static str,
+    /// Its further headers, with names in lower case.
+    pub headers: &'static [(&'static str, &'static str)],
+    /// Its body.
+    pub text: String,
+}
+
+impl Page {
+    fn into_response(self) -> Response<Full<Bytes>> {
+        let mut response = response(StatusCode::OK, self.kind, self.text);
+        for (name, value) in self.headers {
+            response.headers_mut().insert(*name, hyper::header::HeaderValue::from_static(value));
+        }
+        response
+    }
+}
+
 impl Server {
     /// Listens on an address. Port 0 chooses a free one.
     ///
@@ -55,8 +88,25 @@ impl Server {
     /// # Errors
     /// Like [`start`](Self::start).
     pub fn start_for(replicas: &Runtime, address: SocketAddr) -> io::Result<Server> {
-        let replicas = replicas.clone();
+        Server::serve(Site::Replicas(replicas.clone()), address)
+    }
+
+    /// For the tool: a server with the same limits, whose pages come from a function of the path.
+    ///
+    /// # Errors
+    /// Like [`start`](Self::start).
+    #[doc(hidden)]
+    pub fn start_pages(
+        pages: impl Fn(&str) -> Option<Page> + Send + Sync + 'static,
+        address: SocketAddr,
+    ) -> io::Result<Server> {
+        Server::serve(Site::Pages(Arc::new(pages)), address)
+    }
+
+    fn serve(site: Site, address: SocketAddr) -> io::Result<Server> {
+        descriptors::fill_standard_streams();
         let listener = std::net::TcpListener::bind(address)?;
+        let not_inherited = NotInherited::new(&listener);
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime =
@@ -67,9 +117,10 @@ impl Server {
         };
         let (stop, stopped) = oneshot::channel();
         let serve = move || {
-            runtime.spawn(accept(listener, replicas));
+            runtime.spawn(accept(listener, site));
             // An error is the end as well. It cancels the tasks.
             let _ = runtime.block_on(stopped);
+            drop(not_inherited);
         };
         let thread = std::thread::Builder::new().name("rsl metrics".to_owned()).spawn(serve)?;
         Ok(Server { address, stop: Some(stop), thread: Some(thread) })
@@ -92,7 +143,7 @@ impl Drop for Server {
     }
 }
 
-async fn accept(listener: TcpListener, replicas: Runtime) {
+async fn accept(listener: TcpListener, site: Site) {
     let mut open: VecDeque<AbortHandle> = VecDeque::new();
     loop {
         let stream = match listener.accept().await {
@@ -104,7 +155,7 @@ async fn accept(listener: TcpListener, replicas: Runtime) {
                 continue;
             }
         };
-        let replicas = replicas.clone();
+        let site = site.clone();
         open.retain(|task| !task.is_finished());
         if open.len() >= MOST_CONNECTIONS {
             open.pop_front().inspect(AbortHandle::abort);
@@ -115,7 +166,7 @@ async fn accept(listener: TcpListener, replicas: Runtime) {
             // A vectored write to a client that has hung up raises SIGPIPE. A plain one does not.
             connection.writev(false);
             let answers = connection
-                .serve_connection(TokioIo::new(stream), service_fn(|request| answer(request, &replicas)));
+                .serve_connection(TokioIo::new(stream), service_fn(|request| answer(request, &site)));
             // Broken connections and bad requests are the client's business.
             let _ = tokio::time::timeout(LONGEST, answers).await;
         });
@@ -125,13 +176,22 @@ async fn accept(listener: TcpListener, replicas: Runtime) {
     }
 }
 
-async fn answer(request: Request<Incoming>, replicas: &Runtime) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full<Bytes>>, Infallible> {
     const TEXT: &str = "text/plain; charset=utf-8";
     if request.method() != Method::GET && request.method() != Method::HEAD {
         let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned());
         refusal.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
         return Ok(refusal);
     }
+    let replicas = match site {
+        Site::Replicas(replicas) => replicas,
+        Site::Pages(pages) => {
+            return Ok(match pages(request.uri().path()) {
+                Some(page) => page.into_response(),
+                None => response(StatusCode::NOT_FOUND, TEXT, "there is no such page\n".to_owned()),
+            });
+        }
+    };
     let accepts = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let page: fn(&Runtime) -> Response<Full<Bytes>> = match request.uri().path() {
         "/metrics" if accepts.contains("application/openmetrics-text") => |replicas| {

@@ -80,7 +80,7 @@ impl<A: Replicable> Replicated<A> {
             let limit = *limit.get_or_insert(now + AT_LEADER);
             if self.is_ending() {
                 return Err(WriteError::Stopped);
-            } else if until.is_none() && !self.is_leader() {
+            } else if until.is_none() && !self.0.replica.is_primary() {
                 return Err(self.refusal(Refused::NotPrimary));
             } else if now >= limit || is_hopeless {
                 return Err(match why {

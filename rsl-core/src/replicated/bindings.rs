@@ -104,10 +104,22 @@ pub async fn next<A: Replicable>(
     stream.next_with_answer().await
 }
 
+/// Where a [subscription](Replicated::subscribe) continues this stream.
+#[must_use]
+pub fn named_position<A: Replicable>(stream: &Stream<A>) -> Position {
+    stream.named_position()
+}
+
+/// Whether a stream that has no command fails with [`StreamError::TimedOut`].
+#[must_use]
+pub fn is_cut_off<A: Replicable>(member: &Replicated<A>) -> bool {
+    member.0.machine.freshness.is_cut_off()
+}
+
 /// Whether a [subscription](Replicated::subscribe) can continue at this position, as far as it is not too old.
 ///
 /// # Errors
-/// When the replica has ended.
+/// Like [`Replicated::read`].
 pub async fn has_reached<A: Replicable>(
     member: &Replicated<A>,
     position: Position,

@@ -76,14 +76,17 @@ impl<A: Replicable> Replicated<A> {
     /// Hands the leadership to a voting member, when called on the leader or on that member. Returns whether it leads within ten
     /// seconds.
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
-        let replica = self.0.replica.clone();
+        let member = self.clone();
         let transfer = move || {
+            let replica = &member.0.replica;
             let (begun, mut asked) = (Instant::now(), None::<Instant>);
-            while replica.leader().is_none_or(|leader| leader.id != id) {
+            while member.leader().is_none_or(|leader| leader.id != id) {
                 if begun.elapsed() >= STEP_TIMEOUT || !replica.shared().takes_reads() {
                     return false;
                 }
-                if replica.leader().is_some() && asked.is_none_or(|at| at.elapsed() >= STEP_TIMEOUT / 4) {
+                if replica.leader().is_some_and(|leader| leader.id != id)
+                    && asked.is_none_or(|at| at.elapsed() >= STEP_TIMEOUT / 4)
+                {
                     asked = Some(Instant::now());
                     replica.hand_over_to(id);
                 }

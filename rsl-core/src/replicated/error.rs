@@ -155,6 +155,9 @@ pub enum ReadError {
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
+    /// This member has no state, or has not been current within the given age.
+    #[error("this member has no state, or is not known to have been current within that age")]
+    Stale,
 }
 
 /// Why a change of the members, or a checkpoint, failed.

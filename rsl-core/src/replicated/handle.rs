@@ -27,8 +27,10 @@ use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::runtime::service_threads::service_thread;
 use crate::types::{Decree, MemberId, MemberSet};
 
-/// How long a member waits for the answers to its writes before it ends, and a leader for its successor.
-const HANDOVER: Duration = Duration::from_secs(10);
+/// How long a member waits for the answers to its writes before it ends, and a leader then for its successor. A connection attempt may
+/// hold up the end for five more seconds, and Docker kills a process after ten.
+const LAST_ANSWERS: Duration = Duration::from_secs(3);
+const HANDOVER: Duration = Duration::from_millis(1500);
 
 /// The member that leads the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +45,7 @@ pub struct Leader {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// It leads the set and takes writes.
+    /// It leads the set, and has applied all commands of earlier leaders.
     pub is_leader: bool,
     /// The last applied decree.
     pub applied: Decree,
@@ -207,6 +209,11 @@ impl<A: Replicable> Replicated<A> {
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.admission.longest_request());
             let inner = Inner { replica, machine, reads, budget, key_memory, members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
+            inner.machine.freshness.start(
+                inner.replica.clone(),
+                inner.machine.progress.clone(),
+                read_timeout,
+            );
             inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;
             if stops_host {
                 exit_after_failure(inner.replica.clone()).map_err(StartFailure::Thread)?;
@@ -338,8 +345,34 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads the state of this member without asking anybody. It may be old, and while the replica restarts in place older than
-    /// before. The call blocks its thread while a batch is applied.
+    /// Reads the state of this member without asking anybody. The state has every write that was answered more than `max_age` ago. The call
+    /// blocks its thread while a batch is applied.
+    ///
+    /// A member confirms once a second that it is current, and up to a hundred times a second while callers give smaller ages. So the first
+    /// call with an age below two seconds may fail at a healthy member.
+    ///
+    /// # Errors
+    /// [`ReadError::Stale`] when this member has no state, or has not been current within that age. Also when the replica has ended.
+    pub fn read_recent<R>(&self, max_age: Duration, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
+        let Inner { replica, machine, .. } = &*self.0;
+        if self.has_ended() {
+            return Err(ReadError::Stopped);
+        }
+        let run = machine.progress.borrow().run;
+        let leased = replica.is_current().then_some(run);
+        let run = leased.or_else(|| machine.freshness.run_within(max_age)).ok_or(ReadError::Stale)?;
+        // A load may hold the state for long.
+        let is_usable = || replica.shared().progress.has_usable_state();
+        let state =
+            is_usable().then(|| machine.core.state()).filter(|state| state.run() == run && is_usable());
+        match state.ok_or(ReadError::Stale)? {
+            state if state.is_torn() => Err(ReadError::Stopped),
+            state => Ok(read(&state.application().0)),
+        }
+    }
+
+    /// Reads whatever state this member has. That may be of any age, older than at an earlier call, or **the empty object** of a member that
+    /// has a new disk. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its thread while a batch is applied.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.0.machine.core.state().application().0)
     }
@@ -381,23 +414,29 @@ impl<A: Replicable> Replicated<A> {
     /// When the replica ends before.
     pub async fn ready(&self) -> Result<(), ReadError> {
         loop {
-            match self.read(|_| ()).await {
+            match self.confirm_current().await {
                 Err(ReadError::TimedOut) => {}
                 result => return result,
             }
         }
     }
 
-    /// The member that leads the set, as far as this one knows.
-    #[must_use]
-    pub fn leader(&self) -> Option<Leader> {
-        leader_of(&self.0.replica)
+    /// Makes a consistent read, whose success also counts for local reads and streams.
+    pub(super) async fn confirm_current(&self) -> Result<(), ReadError> {
+        let begun = Instant::now();
+        self.read_state(State::run).await.map(|run| self.0.machine.freshness.confirm(run, begun))
     }
 
-    /// Whether this member leads the set and takes writes.
+    /// The member that leads the set, as far as this one knows. It names itself only when it [is the leader](Self::is_leader).
+    #[must_use]
+    pub fn leader(&self) -> Option<Leader> {
+        leader_of(&self.0.replica).filter(|leader| leader.id != self.0.replica.node().id || self.is_leader())
+    }
+
+    /// Whether this member leads the set. Its state then has every write that an earlier leader has answered.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        self.0.replica.is_primary()
+        self.0.replica.is_primary_as_told() && self.0.machine.core.is_recovered()
     }
 
     /// The present members.
@@ -483,25 +522,27 @@ impl<A: Replicable> Replicated<A> {
         self.members().iter().filter(|member| member.is_voting()).count() > 1
     }
 
-    /// Ends the replica. Further writes here fail with [`WriteError::Stopped`], and those that are under way get their answers first.
-    /// A leader then hands over, so that the others need no election delay, and their writes go to its successor. While the set has a
-    /// majority, no write at any member is left with an unknown outcome.
+    /// Ends the replica within ten seconds. Further writes here fail with [`WriteError::Stopped`], and those that are under way get three
+    /// seconds for their answers. A leader then hands over, so that the others need no election delay, and their writes go to its successor.
+    ///
+    /// The member does not apply the rest of its backlog, and the stream of a running `save` or `load` fails. It does wait for a command
+    /// that is being applied, the transaction of a store, and a digest.
     pub async fn shutdown(&self) {
         let (replica, machine) = (self.0.replica.clone(), Arc::clone(&self.0.machine));
         let has_others = self.has_other_voters();
         let ended = blocking(move || {
-            let until = Instant::now() + HANDOVER;
-            let wait_while = |holds: &dyn Fn() -> bool| {
+            let wait_while = |limit: Duration, holds: &dyn Fn() -> bool| {
+                let until = Instant::now() + limit;
                 while holds() && Instant::now() < until {
                     std::thread::sleep(Duration::from_millis(1));
                 }
             };
             machine.close();
-            wait_while(&|| machine.calls.are_awaited() && replica.leader().is_some());
+            wait_while(LAST_ANSWERS, &|| machine.calls.are_awaited() && replica.leader().is_some());
             drop(machine);
             if has_others && replica.is_primary() {
                 replica.relinquish_primary();
-                wait_while(&|| replica.is_primary());
+                wait_while(HANDOVER, &|| replica.is_primary());
             }
             replica.unload();
         });

@@ -10,6 +10,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::alarm::AlarmTimer;
 use super::calls::Calls;
+use super::freshness::Freshness;
 use super::state::Typed;
 use super::turnstile::Turnstile;
 use super::watchers::Watchers;
@@ -43,6 +44,7 @@ pub(super) struct Machine<A: Replicable> {
     /// The watchers of `progress` wake when its term ends, and when it has recovered.
     pub(super) core: Core<Typed<A>>,
     pub(super) turnstile: Turnstile,
+    pub(super) freshness: Arc<Freshness>,
     /// An orderly stop has begun, so no further request is submitted.
     is_closing: AtomicBool,
     /// For an application that keeps time.
@@ -79,6 +81,7 @@ impl<A: Replicable> Machine<A> {
             alarm: core.keeps_time().then(Arc::default),
             core,
             turnstile: Turnstile::default(),
+            freshness: Arc::default(),
             is_closing: AtomicBool::new(false),
             created: std::time::Instant::now(),
             numbered_slots: Semaphore::new(NUMBERED_SLOTS),
@@ -268,7 +271,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         let (run, has_checkpoint) = (self.progress.borrow().run + 1, checkpoint.is_some());
         let (decree, _closed) = (checkpoint.as_ref().map(|from| from.decree()), self.turnstile.close());
         let loaded = self.core.load(checkpoint.map(|from| from as &mut dyn Read).zip(decree), run, self);
-        if let Err(error) = &loaded {
+        if let Some(error) = loaded.as_ref().err().filter(|_| !self.service().is_abandoned()) {
             tracing::error!(%error, "the application cannot load its state");
             if self.core.failed_load_is_fatal(error, has_checkpoint) {
                 self.fail(error);
@@ -345,7 +348,9 @@ impl<A: Replicable> StateMachine for Machine<A> {
         let Err(error) = self.core.save(writer) else {
             return SaveAnswer::Saved;
         };
-        tracing::error!(%error, "the application cannot save its state");
+        if !self.service().is_abandoned() {
+            tracing::error!(%error, "the application cannot save its state");
+        }
         SaveAnswer::Failed
     }
 
@@ -365,18 +370,20 @@ impl<A: Replicable> StateMachine for Machine<A> {
         } else {
             self.end_term();
         }
-        self.change_progress(|progress| progress.is_leader = is_primary);
+        self.change_progress(|progress| progress.is_leader &= is_primary);
         self.leader_may_differ();
     }
 
     fn notify_primary_recovered(&self) {
         self.core.recovered();
-        self.change_progress(|_| ());
+        self.change_progress(|progress| progress.is_leader = true);
+        self.leader_may_differ();
     }
 
     fn shut_down(&self, _: Refused) {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
         self.numbered_slots.close();
+        self.freshness.end();
         self.alarm.iter().for_each(|alarm| alarm.end());
         self.change_progress(|progress| (progress.is_leader, progress.has_ended) = (false, true));
         self.leader_may_differ();

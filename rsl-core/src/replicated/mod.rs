@@ -54,7 +54,7 @@
 //! | upgrade the service while it runs | [`Application::service_version`] |
 //!
 //! The calls need no particular async runtime. None of them blocks its thread for more than a millisecond, apart from your own code in it
-//! and [`read_local`](Replicated::read_local). Every future may be dropped at any time:
+//! and the [local reads](Replicated::read_recent). Every future may be dropped at any time:
 //!
 //! | call | if its future is dropped |
 //! |---|---|
@@ -81,6 +81,7 @@ mod changes;
 mod codec;
 mod control;
 mod error;
+mod freshness;
 mod handle;
 #[doc(hidden)]
 pub mod json;
@@ -89,6 +90,7 @@ mod machine;
 mod many;
 mod named;
 mod on_disk;
+mod positions;
 mod print;
 #[cfg(feature = "testing")]
 pub(crate) mod probe;

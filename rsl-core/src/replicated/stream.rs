@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use tokio::sync::watch;
 
+use super::positions::History;
 use super::request::decode;
 use super::{Position, Progress, ReadError, Replicable, Replicated};
 use crate::node::replicated::AppliedDecree;
@@ -39,6 +40,10 @@ pub enum StreamError {
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
+    /// This member has not been current for the [time of a read](super::Settings::read_timeout): it is cut off or removed, or the set has
+    /// no majority. Call again, or continue at another member.
+    #[error("this member has not been up to date for the time of a read: continue at another member")]
+    TimedOut,
 }
 
 /// The commands that a member applies, in order and each once.
@@ -47,6 +52,8 @@ pub struct Stream<A: Replicable> {
     progress: watch::Receiver<Progress>,
     /// Where to look next, and the commands before that which are decoded already. They come from the decree `taken`.
     next: Position,
+    /// The history that the first position names, until that is compared with this member's.
+    history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
     taken: Option<Arc<AppliedDecree>>,
 }
@@ -61,8 +68,14 @@ impl<A: Replicable> Stream<A> {
     /// Waits for the next command. Dropping the future loses none.
     ///
     /// # Errors
-    /// When the reader is too slow, or the replica has ended.
+    /// When the reader is too slow, this member is cut off, or the replica has ended.
     pub async fn next(&mut self) -> Result<Applied<A::Command>, StreamError> {
+        if self.history.is_some() && self.history != self.replicated.history() {
+            return Err(StreamError::FellBehind { oldest: self.replicated.0.machine.core.recent().oldest() });
+        }
+        self.history = None;
+        // A caller that repeats after an error must not get the next one at once.
+        let mut has_waited = false;
         loop {
             if let Some(applied) = self.ready.pop_front() {
                 return Ok(applied);
@@ -76,7 +89,13 @@ impl<A: Replicable> Stream<A> {
             match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
                 Some(entry) => self.take(entry),
                 None if has_ended => return Err(StreamError::Stopped),
-                None => self.progress.changed().await.map_err(|_| StreamError::Stopped)?,
+                None if has_waited && self.replicated.0.machine.freshness.is_cut_off() => {
+                    return Err(StreamError::TimedOut);
+                }
+                None => {
+                    self.progress.changed().await.map_err(|_| StreamError::Stopped)?;
+                    has_waited = true;
+                }
             }
         }
     }
@@ -100,6 +119,21 @@ impl<A: Replicable> Stream<A> {
         self.ready.front().map_or(self.next, |applied| applied.position)
     }
 
+    /// Like [`position`](Self::position), with the name of the history, as a subscription gives it.
+    pub(super) fn named_position(&self) -> Position {
+        let at = self.position();
+        match (self.history, self.replicated.history()) {
+            (Some(given), _) => given.name(at),
+            // Release 1.1.0 would continue at the beginning of the batch.
+            (None, Some(own))
+                if at.index == 0 || !self.replicated.0.replica.shared().service.has_earlier_release() =>
+            {
+                own.name(at)
+            }
+            (None, _) => at,
+        }
+    }
+
     fn take(&mut self, decree: Arc<AppliedDecree>) {
         let (time, mut next) = (decree.time().system(), decree.next_position());
         for (position, command) in decree.commands(self.next) {
@@ -118,13 +152,20 @@ impl<A: Replicable> Replicated<A> {
     /// of its last position. A member has [its newest commands](super::Settings::stream_memory) since it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
+        let (next, history) = History::split(from);
         Stream {
             replicated: self.clone(),
             progress: self.progress(),
-            next: from,
+            next,
+            history,
             ready: VecDeque::new(),
             taken: None,
         }
+    }
+
+    /// `None` until this member knows the identity of its set.
+    fn history(&self) -> Option<History> {
+        self.0.replica.set_identity().map(History::of)
     }
 
     /// Like [`read`](Self::read), and returns the stream of all commands after the state that was read.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::positions::History;
 use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream, StreamError};
 
 /// What a [`Subscription`] yields.
@@ -30,9 +31,10 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     /// Waits for the next update, also through elections. Dropping the future loses none.
     ///
     /// # Errors
-    /// When the replica has ended.
+    /// [`ReadError::TimedOut`] when this member has not been current for the [time of a read](super::Settings::read_timeout). Call again, or
+    /// continue at another member. Also when the replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
-        if let Some(from) = self.position()
+        if let Some(from) = self.stream.as_ref().map(Stream::position)
             && !self.member.has_reached(from).await?
         {
             self.stream = None;
@@ -44,31 +46,26 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
                 }
                 Err(StreamError::FellBehind { .. }) => self.stream = None,
                 Err(StreamError::Stopped) => return Err(ReadError::Stopped),
+                Err(StreamError::TimedOut) => return Err(ReadError::TimedOut),
             }
         }
-        loop {
-            match self.member.follow(&mut self.read).await {
-                Ok((state, stream)) => {
-                    self.stream = Some(stream);
-                    return Ok(Update::State(state));
-                }
-                Err(ReadError::TimedOut) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let (state, stream) = self.member.follow(&mut self.read).await?;
+        self.stream = Some(stream);
+        Ok(Update::State(state))
     }
 
-    /// Where a subscription at any member continues this one. `None` if the next update is the state.
+    /// Where a subscription at any member continues this one. `None` if the next update is the state. Keep both numbers as they are,
+    /// because the index also names the history of the set.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
-        self.stream.as_ref().map(Stream::position)
+        self.stream.as_ref().map(Stream::named_position)
     }
 }
 
 impl<A: Replicable> Replicated<A> {
     /// Yields what `read` makes of the state, and then each later command with its answer. With the position of an earlier subscription
-    /// it continues that one. Whenever this member no longer has the next command, it yields the state again. So it does for a position
-    /// that the set has not reached, which may be from before a restore.
+    /// it continues that one. Whenever this member no longer has the next command, it yields the state again. So it does for the position
+    /// of a subscription from before a recovery or a restore.
     pub fn subscribe<State, Read: FnMut(&A) -> State>(
         &self,
         from: Option<Position>,
@@ -79,9 +76,10 @@ impl<A: Replicable> Replicated<A> {
 
     /// Whether the set has applied all decrees before this position. Only a member that has not done so itself asks the others.
     pub(super) async fn has_reached(&self, position: Position) -> Result<bool, ReadError> {
+        let position = History::split(position).0;
         let is_reached = || position.decree <= self.0.replica.current_sequence_number().next();
         if !is_reached() {
-            self.ready().await?;
+            self.confirm_current().await?;
         }
         Ok(is_reached())
     }

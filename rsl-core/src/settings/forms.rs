@@ -97,6 +97,15 @@ impl Address {
     }
 }
 
+/// `HOST:PORT` for a message or a label, with the name of a member that is listed without an address.
+pub(crate) fn address_of(node: &Node) -> String {
+    match (String::from_utf8_lossy(node.host()), node.rsl_port) {
+        (name, port) if name.is_empty() || !node.ip.is_unspecified() => format!("{}:{port}", node.ip),
+        (name, port) if name.contains(':') => format!("[{name}]:{port}"),
+        (name, port) => format!("{name}:{port}"),
+    }
+}
+
 /// In one spelling, so that two entries on the same machine can be compared.
 fn host_of(node: &Node) -> String {
     match String::from_utf8_lossy(node.host()).to_lowercase() {

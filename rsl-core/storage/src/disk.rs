@@ -229,7 +229,15 @@ pub trait Disk: Send + Sync {
         None
     }
 
-    /// The path under which the operating system has this file now. Whatever opens a file past this trait needs it.
+    /// Opens a file of the operating system for reading, for a caller that needs its descriptor.
+    ///
+    /// # Errors
+    /// Like [`open`](Self::open).
+    fn open_to_send(&self, path: &Path) -> io::Result<std::fs::File> {
+        std::fs::File::open(self.real_path(path))
+    }
+
+    /// The path under which the operating system has this file now, for an application that opens the file itself.
     fn real_path(&self, path: &Path) -> std::path::PathBuf {
         path.to_owned()
     }

@@ -1,73 +1,129 @@
 //! A directory of the operating system that is reached through an open descriptor, wherever its path leads later [HARD-399].
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
 
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
-use super::os::OsDisk;
+use super::os::{OsDisk, examine};
 use super::sys;
+use crate::limits;
 
 /// The file system, in which paths below `path` lead into one directory.
 #[derive(Debug)]
 pub(super) struct Held {
     path: PathBuf,
-    /// The name that Linux has for the descriptor. It lets every call of [`OsDisk`] work as it is.
-    through: PathBuf,
-    _directory: File,
+    directory: File,
 }
 
 impl Held {
-    /// `None` if the process has no `/proc`.
     pub(super) fn open(path: &Path) -> Option<Held> {
-        let directory = File::open(path).ok()?;
-        let through = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
-        let is_same =
-            sys::file_id(&fs::metadata(&through).ok()?) == sys::file_id(&directory.metadata().ok()?);
-        is_same.then(|| Held { path: path.to_owned(), through, _directory: directory })
+        Some(Held { path: path.to_owned(), directory: limits::open_reserved(|| File::open(path)).ok()? })
     }
 
-    fn find(&self, path: &Path) -> PathBuf {
-        path.strip_prefix(&self.path).map_or_else(|_| path.to_owned(), |rest| self.through.join(rest))
+    /// The directory from which a path begins, and the rest of the path.
+    fn find<'a>(&self, path: &'a Path) -> (BorrowedFd<'_>, &'a Path) {
+        match path.strip_prefix(&self.path) {
+            Ok(rest) if rest.as_os_str().is_empty() => (self.directory.as_fd(), Path::new(".")),
+            Ok(rest) => (self.directory.as_fd(), rest),
+            Err(_) => (fs::CWD, path),
+        }
+    }
+
+    fn open_with(&self, path: &Path, flags: OFlags) -> io::Result<File> {
+        let (from, rest) = self.find(path);
+        let open = || fs::openat(from, rest, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o666));
+        limits::open_reserved(|| Ok(rustix::io::retry_on_intr(open)?.into()))
     }
 }
 
 impl Disk for Held {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        OsDisk.open(&self.find(path), mode)
+        let flags = match mode {
+            OpenMode::Read => OFlags::RDONLY,
+            OpenMode::Write => OFlags::RDWR,
+            OpenMode::Create => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
+        };
+        OsDisk::adopt_unless_directory(self.open_with(path, flags)?, mode)
     }
 
+    fn open_to_send(&self, path: &Path) -> io::Result<File> {
+        self.open_with(path, OFlags::RDONLY)
+    }
+
+    /// `/proc/self` would be that of the main thread, which may have ended.
     fn real_path(&self, path: &Path) -> PathBuf {
-        self.find(path)
+        let through = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));
+        path.strip_prefix(&self.path).map_or_else(|_| path.to_owned(), |rest| through.join(rest))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        OsDisk.rename(&self.find(from), &self.find(to))
+        let (from, to) = (self.find(from), self.find(to));
+        Ok(fs::renameat(from.0, from.1, to.0, to.1)?)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        OsDisk.remove(&self.find(path))
+        let (from, rest) = self.find(path);
+        Ok(fs::unlinkat(from, rest, AtFlags::empty())?)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
-        OsDisk::list_as(&self.find(directory), directory)
+        let mut names = fs::Dir::new(self.open_with(directory, OFlags::RDONLY | OFlags::DIRECTORY)?)?;
+        let mut entries = Vec::new();
+        while let Some(entry) = names.read() {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name == "." || name == ".." {
+                continue;
+            }
+            let inside = names.fd()?;
+            let status = |flags| Ok(fs::statat(inside, entry.file_name(), flags)?);
+            let kind = |status: &fs::Stat| FileType::from_raw_mode(status.st_mode);
+            let of_link = || status(AtFlags::SYMLINK_NOFOLLOW).map(|own| (kind(&own).is_symlink(), own));
+            let Some(status) = examine(directory, &name, status(AtFlags::empty()), of_link)? else {
+                continue;
+            };
+            let nanoseconds = u32::try_from(status.st_mtime_nsec).unwrap_or(0);
+            entries.push(DirEntry {
+                name,
+                is_file: kind(&status).is_file(),
+                size: u64::try_from(status.st_size).unwrap_or(0),
+                modified: Duration::new(u64::try_from(status.st_mtime).unwrap_or(0), nanoseconds),
+            });
+        }
+        Ok(entries)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        OsDisk.create_dir(&self.find(directory))
+        let (from, rest) = self.find(directory);
+        let Err(error) = fs::mkdirat(from, rest, Mode::from_raw_mode(0o777)) else { return Ok(()) };
+        match fs::statat(from, rest, AtFlags::empty()) {
+            Ok(found) if FileType::from_raw_mode(found.st_mode).is_dir() => Ok(()),
+            // A path that cannot be examined may exist [HARD-64].
+            Err(unknown) if unknown != rustix::io::Errno::NOENT => Err(unknown.into()),
+            _ => Err(error.into()),
+        }
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        OsDisk.sync_dir(&self.find(directory))
+        sys::sync_open_dir(&self.open_with(directory, OFlags::RDONLY)?, directory)
     }
 
     fn free_space(&self, directory: &Path) -> io::Result<u64> {
-        OsDisk.free_space(&self.find(directory))
+        if !directory.starts_with(&self.path) {
+            return OsDisk.free_space(directory);
+        }
+        let volume = fs::fstatvfs(&self.directory)?;
+        Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
-        OsDisk.lock(&self.find(directory))
+        let metadata = || self.open_with(directory, OFlags::PATH)?.metadata();
+        OsDisk::lock_in(directory, metadata, |path| self.open_with(path, OFlags::RDWR | OFlags::CREATE))
     }
 }

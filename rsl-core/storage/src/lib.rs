@@ -95,11 +95,13 @@ mod right_to_vote;
 mod stored_state;
 #[cfg(feature = "os")]
 mod sys;
+#[cfg(feature = "os")]
+mod tool_disk;
 pub mod tools;
 
 use rsl_core_protocol::{engine, format, types, wire};
 #[cfg(feature = "os")]
-use rsl_core_system::limits;
+use rsl_core_system::{descriptors, limits};
 
 pub use checkpoint_reader::{CheckpointError, CheckpointReader};
 pub use checkpoint_writer::{
@@ -145,6 +147,8 @@ pub use right_to_vote::identity::{IdentityAtStart, difference, read_identity, re
 pub use right_to_vote::progress::vouch;
 pub use right_to_vote::takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover, checkpoint_fingerprint};
 pub use stored_state::{Mismatch, Provenance, Resume, StoredPosition};
+#[cfg(feature = "os")]
+pub use tool_disk::ToolDisk;
 
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode};
 use super::sys;
+use crate::descriptors::NotInherited;
 use crate::format::{LOCK_FILE, OWNER_FILE, ReadAt, read_exact_at};
 use crate::limits;
 use crate::wire::Checksum;
@@ -159,36 +160,42 @@ impl DiskFile for OsFile {
     }
 }
 
-/// The metadata of a directory entry. `None` if the file was removed meanwhile, or for dangling links of other
-/// programs.
+/// The metadata of the entry `name`, or `None` if it was removed meanwhile or is another program's dangling link. `followed` is what the
+/// system says after following links, as opening the file does. `unfollowed` asks it whether the entry is a link, and for its own metadata.
 ///
 /// # Errors
 /// With the path, when the file cannot be examined: it may contain promises [HARD-64].
-fn examine(entry: &fs::DirEntry, shown: &Path) -> io::Result<Option<fs::Metadata>> {
-    let path = entry.path();
-    // This follows links, as opening the file does.
-    let error = match fs::metadata(&path) {
+pub(super) fn examine<T>(
+    directory: &Path,
+    name: &str,
+    followed: io::Result<T>,
+    unfollowed: impl FnOnce() -> io::Result<(bool, T)>,
+) -> io::Result<Option<T>> {
+    let error = match followed {
         Ok(metadata) => return Ok(Some(metadata)),
         Err(error) => error,
     };
     if error.kind() == io::ErrorKind::NotFound {
-        match fs::symlink_metadata(&path) {
+        match unfollowed() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             // Removed and created again meanwhile.
-            Ok(created) if !created.is_symlink() => return Ok(Some(created)),
+            Ok((false, created)) => return Ok(Some(created)),
             // Editors lock a file with a dangling link whose name begins with a dot. No file of the replica has such
             // a name.
-            Ok(_) if entry.file_name().as_encoded_bytes().starts_with(b".") => return Ok(None),
+            Ok(_) if name.starts_with('.') => return Ok(None),
             _ => {}
         }
     }
-    let path = shown.join(entry.file_name());
-    Err(io::Error::new(error.kind(), format!("{} cannot be examined: {error}", path.display())))
+    Err(io::Error::new(
+        error.kind(),
+        format!("{} cannot be examined: {error}", directory.join(name).display()),
+    ))
 }
 
 /// Holds the lock file; the operating system releases it when the process ends.
 #[derive(Debug)]
 struct OsLock {
+    _not_inherited: NotInherited,
     file: File,
     /// The directory, and what its path has led to.
     directory: PathBuf,
@@ -236,12 +243,7 @@ impl Disk for OsDisk {
                 options.write(true).create_new(true);
             }
         }
-        let file = limits::open_reserved(|| options.open(path))?;
-        // Unix can open a directory for reading and reports a size for it.
-        if mode == OpenMode::Read && file.metadata()?.is_dir() {
-            return Err(io::ErrorKind::IsADirectory.into());
-        }
-        Ok(OsDisk::adopt(file))
+        OsDisk::adopt_unless_directory(limits::open_reserved(|| options.open(path))?, mode)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -253,7 +255,23 @@ impl Disk for OsDisk {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
-        OsDisk::list_as(directory, directory)
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let unfollowed = || fs::symlink_metadata(&path).map(|own| (own.is_symlink(), own));
+            let Some(metadata) = examine(directory, &name, fs::metadata(&path), unfollowed)? else {
+                continue;
+            };
+            let modified = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+            entries.push(DirEntry {
+                name,
+                is_file: metadata.is_file(),
+                size: metadata.len(),
+                modified: modified.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO),
+            });
+        }
+        Ok(entries)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
@@ -291,21 +309,12 @@ impl Disk for OsDisk {
 }
 
 impl OsDisk {
-    /// Like [`Disk::list`]. Errors call the directory `shown`.
-    pub(super) fn list_as(directory: &Path, shown: &Path) -> io::Result<Vec<DirEntry>> {
-        let mut entries = Vec::new();
-        for entry in fs::read_dir(directory)? {
-            let entry = entry?;
-            let Some(metadata) = examine(&entry, shown)? else { continue };
-            let modified = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
-            entries.push(DirEntry {
-                name: entry.file_name().to_string_lossy().into_owned(),
-                is_file: metadata.is_file(),
-                size: metadata.len(),
-                modified: modified.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO),
-            });
+    /// Unix can open a directory for reading, and reports a size for it.
+    pub(super) fn adopt_unless_directory(file: File, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        if mode == OpenMode::Read && file.metadata()?.is_dir() {
+            return Err(io::ErrorKind::IsADirectory.into());
         }
-        Ok(entries)
+        Ok(OsDisk::adopt(file))
     }
 }
 
@@ -335,7 +344,16 @@ impl OsDisk {
         directory: &Path,
         open: impl Fn(&Path) -> io::Result<File>,
     ) -> Result<Box<dyn DirLock>, LockError> {
-        let file = open(&directory.join(LOCK_FILE))?;
+        OsDisk::lock_in(directory, || fs::metadata(directory), open)
+    }
+
+    /// Like [`lock_with`](Self::lock_with). `metadata` gives that of the directory, to which its path may not lead.
+    pub(super) fn lock_in(
+        directory: &Path,
+        metadata: impl FnOnce() -> io::Result<fs::Metadata>,
+        open: impl Fn(&Path) -> io::Result<File>,
+    ) -> Result<Box<dyn DirLock>, LockError> {
+        let file = limits::open_reserved(|| open(&directory.join(LOCK_FILE)))?;
         // The owner is named in a separate file, because Windows does not allow reading a locked file.
         let owner = directory.join(OWNER_FILE);
         let deadline = Instant::now() + sys::LOCK_TIMEOUT;
@@ -358,7 +376,7 @@ impl OsDisk {
         // The text only helps the operator of a second replica. The start continues without it.
         let _ =
             open(&owner).and_then(|mut file| file.set_len(0).and_then(|()| file.write_all(text.as_bytes())));
-        let directory_id = sys::file_id(&fs::metadata(directory)?);
-        Ok(Box::new(OsLock { file, directory: std::path::absolute(directory)?, directory_id }))
+        let (directory, directory_id) = (std::path::absolute(directory)?, sys::file_id(&metadata()?));
+        Ok(Box::new(OsLock { _not_inherited: NotInherited::new(&file), file, directory, directory_id }))
     }
 }

@@ -173,7 +173,13 @@ fn undisturbed(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
 /// Waits until the names in a directory are on stable storage.
 #[cfg(unix)]
 pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
-    match crate::limits::open_reserved(|| File::open(directory))?.sync_all() {
+    sync_open_dir(&crate::limits::open_reserved(|| File::open(directory))?, directory)
+}
+
+/// Like [`sync_dir`], for a directory that is open.
+#[cfg(unix)]
+pub(super) fn sync_open_dir(open: &File, directory: &Path) -> io::Result<()> {
+    match open.sync_all() {
         Err(error) if error.raw_os_error().is_some_and(cannot_sync) => {
             warn_of_names(directory, &error);
             Ok(())

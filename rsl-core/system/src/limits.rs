@@ -6,6 +6,8 @@ use std::io;
 
 use parking_lot::Mutex;
 
+use crate::descriptors;
+
 /// The limit of open files is raised up to this. macOS reports no hard limit, but may refuse more than its `OPEN_MAX`, and the
 /// limit would then stay at 256.
 #[cfg(unix)]
@@ -39,6 +41,7 @@ static RESERVE: Reserve = Reserve(Mutex::new(Vec::new()));
 
 /// Opens a file or a socket that the replica cannot do without; gives a descriptor of the reserve for it where there is no other.
 pub fn open_reserved<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    descriptors::fill_standard_streams();
     RESERVE.open(open).map_err(explain)
 }
 
@@ -71,7 +74,7 @@ impl Reserve {
     fn fill(&self, count: usize) -> bool {
         let mut held = self.0.lock();
         while held.len() < count {
-            match File::open("/dev/null") {
+            match descriptors::placeholder() {
                 Ok(file) => held.push(file),
                 Err(_) => return false,
             }
@@ -91,6 +94,7 @@ fn reserved() -> usize {
 #[cfg(unix)]
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    descriptors::fill_standard_streams();
     let limit = getrlimit(Resource::Nofile);
     let allowed = limit.maximum.map_or(FILES_WANTED, |most| most.min(FILES_WANTED));
     if limit.current.is_some_and(|current| current < allowed) {

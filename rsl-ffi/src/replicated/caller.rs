@@ -63,6 +63,7 @@ impl Done {
         let outcome = rsl_outcome {
             answers: answers.as_ptr(),
             answer_count: answers.len(),
+            next_positions: outcome.next_positions.as_ptr(),
             progress: outcome.progress.as_deref().map_or(std::ptr::null(), std::ptr::from_ref),
             code: outcome.code,
             is_not_executed: outcome.is_not_executed.into(),
@@ -197,6 +198,7 @@ pub(super) struct Outcome {
     pub(super) answer: Answer,
     pub(super) commands: Vec<Applied<Command>>,
     pub(super) answers: Vec<Option<Answer>>,
+    pub(super) next_positions: Box<[rsl_position]>,
     pub(super) progress: Option<Box<rsl_replica_progress>>,
     pub(super) position: rsl_position,
     pub(super) number: u64,
@@ -278,6 +280,7 @@ impl From<StreamError> for Outcome {
             StreamError::FellBehind { oldest } => {
                 Outcome { position: oldest.into(), ..Outcome::failure(RSL_OUTCOME_FELL_BEHIND, error, true) }
             }
+            StreamError::TimedOut => Outcome::failure(RSL_OUTCOME_TIMED_OUT, error, true),
             _ => Outcome::failure(RSL_OUTCOME_STOPPED, error, true),
         }
     }

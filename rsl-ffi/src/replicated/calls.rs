@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use rsl_core::replica::StopReason;
-use rsl_core::replicated::{Replicated, RequestId, bindings};
+use rsl_core::replicated::{ReadError, Replicated, RequestId, bindings};
 
 use super::application::{Command, Foreign, SHORT};
 use super::callback::{Inside, Opaque};
@@ -13,7 +13,7 @@ use super::caller::{Done, Outcome};
 use super::rsl_replica;
 use super::types::*;
 use super::waits::{LAST_WAIT, Wait};
-use crate::codes::rsl_status;
+use crate::codes::{RSL_E_STATE, RSL_FAST_READ_STALE, rsl_status};
 use crate::guard::{self, Fail};
 
 /// The time limit of a write that names none.
@@ -185,8 +185,33 @@ pub unsafe extern "C" fn rsl_replica_read(
     })
 }
 
-/// Calls read with the state of this member, which may be old, before it returns. It blocks while a batch is applied. No callback that
-/// has a state may call it.
+/// Like rsl_replica_read_local, for a state that has every write which was answered more than max_age_ms ago. It asks nobody, and returns
+/// RSL_FAST_READ_STALE if this member has no state or has not been current within that age. The first call with an age below two seconds
+/// may fail at a healthy member. Since ABI 1.19.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_read_recent(
+    replica: *const rsl_replica,
+    max_age_ms: u32,
+    read: rsl_read_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
+        let (member, _) = replica.running(Inside::Completion)?;
+        let max_age = Duration::from_millis(max_age_ms.into());
+        match member.read_recent(max_age, |foreign| lend(read, Opaque::new(ctx), foreign)) {
+            Ok(lent) => lent.map_err(super::replica::failed),
+            Err(error @ ReadError::Stale) => Err(Fail::new(RSL_FAST_READ_STALE, error.to_string())),
+            Err(error) => Err(Fail::new(RSL_E_STATE, error.to_string())),
+        }
+    })
+}
+
+/// Calls read with whatever state this member has, before it returns. That may be of any age, or the empty state of a member with a new
+/// disk. It blocks while a batch is applied. No callback that has a state may call it.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.

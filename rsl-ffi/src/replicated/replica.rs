@@ -70,6 +70,7 @@ pub(super) fn starting<T>(
     let table = Table::new(application)?;
     check_process()?;
     system::notice_forks();
+    system::keep_descriptors_from_children();
     bindings::set_service_stack(system::stack_size());
     let released = Arc::clone(&table.released);
     let start = std::panic::AssertUnwindSafe(|| start(table, Arc::clone(&released)));

@@ -286,6 +286,8 @@ pub struct rsl_outcome {
     pub answer_count: usize,
     /// Of rsl_replica_progress_changed, and otherwise NULL. Since ABI 1.16.
     pub progress: *const rsl_replica_progress,
+    /// For each command of a stream: the position from which a subscription continues after it. Since ABI 1.19.
+    pub next_positions: *const rsl_position,
 }
 
 /// What a replica does.

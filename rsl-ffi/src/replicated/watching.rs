@@ -4,7 +4,7 @@ use std::ffi::{c_char, c_void};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rsl_core::replicated::{Position, Progress, ReadError, Replicated, StreamError, bindings};
+use rsl_core::replicated::{Position, Progress, Replicated, Stream, StreamError, bindings};
 
 use super::application::{Answer, Foreign};
 use super::callback::Opaque;
@@ -18,29 +18,37 @@ use crate::guard::Fail;
 /// The most commands of a stream in one outcome.
 const PORTION: usize = 1024;
 
+/// The next commands. `position` says where the caller continues a stream.
 async fn portion(
     member: &Replicated<Foreign>,
     from: Position,
     timeout_ms: u32,
+    position: fn(&Stream<Foreign>) -> Position,
 ) -> Result<Outcome, StreamError> {
-    let (mut stream, mut found) = (member.stream(from), Vec::new());
+    let (mut stream, mut outcome, mut next_positions) = (member.stream(from), Outcome::default(), Vec::new());
     let first = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), bindings::next(&mut stream));
-    found.extend(first.await.ok().transpose()?);
-    // A failure here comes again with the next call.
-    while (1..PORTION).contains(&found.len())
-        && let Poll::Ready(Ok(more)) =
-            std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
-    {
-        found.push(more);
+    let mut found = first.await.ok().transpose()?;
+    if found.is_none() && bindings::is_cut_off(member) {
+        return Err(StreamError::TimedOut);
     }
-    let with_answer =
-        |(applied, answer): (_, Option<Vec<u8>>)| (applied, answer.map(|bytes| Answer(bytes.into())));
-    let (commands, answers) = found.into_iter().map(with_answer).unzip();
-    Ok(Outcome { commands, answers, position: stream.position().into(), ..Outcome::default() })
+    while let Some((applied, answer)) = found.take() {
+        outcome.commands.push(applied);
+        outcome.answers.push(answer.map(|bytes| Answer(bytes.into())));
+        next_positions.push(bindings::named_position(&stream).into());
+        // A failure here comes again with the next call.
+        if outcome.commands.len() < PORTION
+            && let Poll::Ready(Ok(more)) =
+                std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
+        {
+            found = Some(more);
+        }
+    }
+    Ok(Outcome { next_positions: next_positions.into(), position: position(&stream).into(), ..outcome })
 }
 
 /// Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
-/// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory.
+/// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory. A
+/// member that has not been current for read_timeout gives RSL_OUTCOME_TIMED_OUT.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.
@@ -54,13 +62,13 @@ pub unsafe extern "C" fn rsl_replica_next(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), from = borrow(from)] {
         let from = Position::from(*from);
-        replica.spawn_wait((done, ctx), async move |member| portion(&member, from, timeout_ms).await)
+        replica.spawn_wait((done, ctx), async move |member| portion(&member, from, timeout_ms, Stream::position).await)
     })
 }
 
-/// Like rsl_replica_next. Without a position, or if this member no longer has that command or the set has not reached it, it works like
-/// rsl_replica_read instead, and waits through elections. Give the position of each outcome to the next call, at any member.
-/// Since ABI 1.16.
+/// Like rsl_replica_next. Without a position, or if this member no longer has that command or the position is from before a recovery or a
+/// restore, it works like rsl_replica_read instead. Give the position of each outcome to the next call, at any member. Its index also names
+/// the history of the set. Since ABI 1.16.
 ///
 /// # Safety
 /// Pointers as the rules of the header say.
@@ -79,21 +87,16 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
         let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
         replica.spawn_wait((done, ctx), async move |member| {
             if let Some(from) = from
-                && bindings::has_reached(&member, from).await == Ok(true)
+                && bindings::has_reached(&member, from).await?
             {
-                match portion(&member, from, timeout_ms).await {
+                match portion(&member, from, timeout_ms, bindings::named_position).await {
                     Err(StreamError::FellBehind { .. }) => {}
-                    result => return Outcome::from(result),
+                    result => return result.map_err(Outcome::from),
                 }
             }
-            loop {
-                match bindings::read(&member, |foreign| lend(read, context, foreign)).await {
-                    Ok((Ok(()), position)) => return position.into(),
-                    Ok((Err(error), _)) => return Outcome::failure(RSL_OUTCOME_FAILED, error, true),
-                    Err(ReadError::TimedOut) => {}
-                    Err(error) => return error.into(),
-                }
-            }
+            let (lent, stream) = member.follow(|foreign| lend(read, context, foreign)).await?;
+            lent.map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))?;
+            Ok(Outcome::from(bindings::named_position(&stream)))
         })
     })
 }

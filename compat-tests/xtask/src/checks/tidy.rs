@@ -205,6 +205,8 @@ const LAYERS: &[Layer] = &[
         never: &["crate::tool", "crate::hosts", "crate::rehearsal", "crate::bench"],
     },
     Layer { layer: "migration/src/tool", never: &["crate::hosts", "crate::rehearsal", "crate::bench"] },
+    // The tool may run under `sudo`, so it has `ToolDisk`.
+    Layer { layer: "migration/src/tool", never: &["OsDisk"] },
     Layer { layer: "migration/src/hosts", never: &["crate::rehearsal", "crate::bench"] },
     Layer { layer: "migration/src/rehearsal", never: &["crate::bench"] },
     Layer {

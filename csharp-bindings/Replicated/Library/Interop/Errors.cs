@@ -18,6 +18,7 @@ internal static unsafe class Errors
         string why = Last();
         throw status switch
         {
+            Native.Stale => new ReplicatedException(Failure.Stale, isNotExecuted: true, why),
             Native.ArgumentError => new ArgumentException(why),
             Native.ReentrantError => new InvalidOperationException(why),
             Native.StateError => Stopped(),

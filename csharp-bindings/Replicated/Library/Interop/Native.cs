@@ -9,9 +9,9 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 18;
+    internal const uint AbiMajor = 1, AbiMinor = 19;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
-    internal const int ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
+    internal const int Stale = 1, ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4;
 
     private const string Library = "rsl";
@@ -88,6 +88,9 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_read_local(ReplicaHandle replica, nint read, nint ctx);
+
+    [LibraryImport(Library)]
+    internal static partial int rsl_replica_read_recent(ReplicaHandle replica, uint maxAgeMs, nint read, nint ctx);
 
     [LibraryImport(Library)]
     internal static partial int rsl_replica_next(ReplicaHandle replica, in Position from, uint timeoutMs, nint done, nint ctx);
@@ -281,6 +284,7 @@ internal static unsafe partial class Native
         internal Slice* Answers;
         internal nuint AnswerCount;
         internal Progress* Progress;
+        internal Position* NextPositions;
     }
 
     [StructLayout(LayoutKind.Sequential)]

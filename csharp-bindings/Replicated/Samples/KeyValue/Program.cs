@@ -1,6 +1,7 @@
 // A replicated key-value service over HTTP. Every member takes writes and reads, and streams the changes.
 
 using System.Net.ServerSentEvents;
+using System.Runtime.CompilerServices;
 using Microsoft.AspNetCore.Mvc;
 using Rsl;
 
@@ -12,7 +13,8 @@ var store = app.Services.GetRequiredService<IReplicated<Store>>();
 // 503 asks for a repeat, 422 refuses one, and 504 says that the write may have been applied.
 app.UseExceptionHandler(new ExceptionHandlerOptions
 {
-    StatusCodeSelector = error => error is not ReplicatedException known ? 500
+    StatusCodeSelector = error => error is BadHttpRequestException bad ? bad.StatusCode
+        : error is not ReplicatedException known ? 500
         : known.Advice == Advice.Unknown ? 504 : known.Advice == Advice.Retry || known.Failure == Failure.Stopped ? 503 : 422,
     ExceptionHandler = _ => Task.CompletedTask,
 });
@@ -28,13 +30,22 @@ app.MapDelete("/keys/{key}", async (string key, [FromHeader(Name = "Idempotency-
     await Write(new(key, null), once, token) ? Results.NoContent() : Results.NotFound());
 
 // A client that reconnects, to any member, continues after its last event. If that is too old, it gets the whole state first.
-app.MapGet("/changes", ([FromHeader(Name = "Last-Event-ID")] Position? last, CancellationToken token) => TypedResults.ServerSentEvents(
-    store.SubscribeAsync((Store state) => new Dictionary<string, string>(state.Data), last, token)
-        .Select(update => update.HasState
-            ? new SseItem<object?>(update.State, "state") { EventId = $"{update.Next}" }
-            : new SseItem<object?>(update.Applied.Command, "change") { EventId = $"{update.Next}" })));
+app.MapGet("/changes", ([FromHeader(Name = "Last-Event-ID")] Position? last, HttpResponse response, CancellationToken token) =>
+    TypedResults.ServerSentEvents(Changes(last, response, token)));
 
 app.Run();
+
+async IAsyncEnumerable<SseItem<object?>> Changes(Position? last, HttpResponse response, [EnumeratorCancellation] CancellationToken token)
+{
+    // Nobody may write for long. A proxy that gets no response head meanwhile answers 504, and a browser then stops reconnecting.
+    await response.Body.FlushAsync(token);
+    await foreach (var update in store.SubscribeAsync((Store state) => new Dictionary<string, string>(state.Data), last, token))
+    {
+        yield return update.HasState
+            ? new(update.State, "state") { EventId = $"{update.Next}" }
+            : new(update.Applied.Command, "change") { EventId = $"{update.Next}" };
+    }
+}
 
 ValueTask<bool> Write(Change change, string? once, CancellationToken token) =>
     once is null ? store.WriteAsync(change, token) : store.WriteWithKeyAsync(once, TimeSpan.FromHours(1), change, token);

@@ -1,14 +1,11 @@
-//! The logs that a host writes: callbacks, executed requests and the library's log entries.
+//! The logs that a host writes: callbacks and executed requests.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use rsl_core::replica::{LogThread, LogWork};
-use tracing_subscriber::fmt::MakeWriter;
 
 use crate::common::output::escape_line;
 use crate::hosts::exec_log::cut_torn_line;
@@ -72,110 +69,6 @@ fn append(file: &mut File, lines: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// A line writer that never fails. It counts the lines that it cannot write, and reports the count
-/// before the next line that it can.
-#[derive(Debug)]
-struct LineSink<W> {
-    out: W,
-    lost: u64,
-    /// The last line was written only in part.
-    torn: bool,
-}
-
-impl<W: Write> LineSink<W> {
-    const fn new(out: W) -> Self {
-        LineSink { out, lost: 0, torn: false }
-    }
-
-    /// Writes a line, and returns whether all of it was written.
-    fn write_line(&mut self, mut line: &[u8]) -> bool {
-        while !line.is_empty() {
-            match self.out.write(line) {
-                Ok(0) => return false,
-                Ok(written) => line = &line[written..],
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return false,
-            }
-            self.torn = !line.is_empty();
-        }
-        true
-    }
-}
-
-impl<W: Write> Write for LineSink<W> {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.lost > 0 {
-            let end = if self.torn { "\n" } else { "" };
-            let report = format!("{end}{} log lines could not be written and are missing here\n", self.lost);
-            if self.write_line(report.as_bytes()) {
-                self.lost = 0;
-            }
-        }
-        if self.lost > 0 || !self.write_line(line) {
-            self.lost += 1;
-        }
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        // Lost lines have already been counted.
-        let _ = self.out.flush();
-        Ok(())
-    }
-}
-
-/// Writes the library's log entries on a background thread, so that a hung disk, pipe or terminal
-/// cannot block the replica.
-#[derive(Clone, Debug)]
-pub(super) struct TraceWriter {
-    thread: Arc<LogThread<Vec<u8>>>,
-    patience: Duration,
-}
-
-impl TraceWriter {
-    pub(super) fn start(out: impl Write + Send + 'static) -> io::Result<TraceWriter> {
-        let mut sink = LineSink::new(out);
-        let thread = LogThread::start(move |work: LogWork<Vec<u8>>| {
-            if let LogWork::Line(line, lost) = work {
-                sink.lost += lost;
-                // It never fails.
-                let _ = sink.write_all(&line);
-            }
-        })?;
-        Ok(TraceWriter { thread: Arc::new(thread), patience: Duration::ZERO })
-    }
-
-    /// Waits up to five seconds for all entries to be written.
-    pub(super) fn finish(&self) {
-        self.thread.finish(Duration::from_secs(5));
-    }
-}
-
-impl<'a> MakeWriter<'a> for TraceWriter {
-    type Writer = TraceWriter;
-
-    fn make_writer(&'a self) -> TraceWriter {
-        self.clone()
-    }
-
-    /// Warnings and errors wait briefly for their write, because the process may be about to exit.
-    fn make_writer_for(&'a self, metadata: &tracing::Metadata<'_>) -> TraceWriter {
-        let patience = if *metadata.level() <= tracing::Level::WARN { 100 } else { 0 };
-        TraceWriter { patience: Duration::from_millis(patience), ..self.clone() }
-    }
-}
-
-impl Write for TraceWriter {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.thread.write(escape_line(&String::from_utf8_lossy(line)).into_bytes(), self.patience);
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 fn time_of_day(now: SystemTime) -> String {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = since.as_secs() % 86_400;
@@ -185,6 +78,8 @@ fn time_of_day(now: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -198,45 +93,6 @@ mod tests {
             LogFile::open(Some(&path)).unwrap().write("x\n");
             assert_eq!(std::fs::read_to_string(&path).unwrap(), after, "{before:?}");
         }
-    }
-
-    /// A disk with `room` bytes of free space.
-    struct Disk {
-        room: usize,
-        text: String,
-    }
-
-    impl Write for &mut Disk {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let taken = bytes.len().min(self.room);
-            if taken == 0 {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            self.room -= taken;
-            self.text.push_str(std::str::from_utf8(&bytes[..taken]).unwrap());
-            Ok(taken)
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    /// [HARD-581]
-    #[test]
-    fn lost_log_lines_are_counted() {
-        let mut disk = Disk { room: 8, text: String::new() };
-        let mut sink = LineSink::new(&mut disk);
-        for line in ["first\n", "second\n", "third\n"] {
-            sink.write_all(line.as_bytes()).unwrap();
-        }
-        sink.out.room = 1000;
-        sink.write_all(b"fourth\n").unwrap();
-        sink.write_all(b"fifth\n").unwrap();
-        assert_eq!(
-            disk.text,
-            "first\nse\n2 log lines could not be written and are missing here\nfourth\nfifth\n"
-        );
     }
 
     #[test]

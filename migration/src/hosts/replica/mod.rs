@@ -29,6 +29,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rsl_core::log;
 use rsl_core::replica::{Config, ConfigError, Replica, Setup, StartError, StateMachine, StopReason};
 use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use tracing_subscriber::EnvFilter;
@@ -38,7 +39,7 @@ use crate::common::tls::TlsArgs;
 use crate::common::{output, signals, text_input};
 use crate::hosts::host::{Dialect, HostError, Member, MemberList};
 use commands::Commands;
-use logs::{LogFile, TraceWriter};
+use logs::LogFile;
 use machine::{HostMachine, Switches};
 use params::{GivenOptions, SettingArgs};
 
@@ -305,19 +306,19 @@ impl Args {
 
     /// Sets up logging. With `--trace`, all entries down to debug level go to that file. Otherwise
     /// they go to standard error, filtered by RSL_LOG (default: warn).
-    fn trace(&self) -> io::Result<TraceWriter> {
+    fn trace(&self) -> io::Result<log::Writer> {
         // The subscriber would report its own errors with `eprintln!`, which panics if standard
         // error is closed.
         let subscriber = tracing_subscriber::fmt().with_ansi(false).log_internal_errors(false);
         let (writer, set) = match &self.trace {
             Some(path) => {
                 let file = OpenOptions::new().create(true).append(true).open(path)?;
-                let writer = TraceWriter::start(file)?;
+                let writer = log::Writer::start(file)?;
                 let subscriber = subscriber.with_max_level(tracing::Level::DEBUG).with_writer(writer.clone());
                 (writer, tracing::subscriber::set_global_default(subscriber.finish()))
             }
             None => {
-                let writer = TraceWriter::start(io::stderr())?;
+                let writer = log::Writer::start(io::stderr())?;
                 let filter = EnvFilter::builder().with_default_directive(tracing::Level::WARN.into());
                 let wanted = std::env::var("RSL_LOG").unwrap_or_default();
                 let filter =

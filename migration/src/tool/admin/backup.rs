@@ -10,7 +10,7 @@ use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::node::files::Watch;
 use rsl_core::replica::{Copying, check_backup_path, write_backup, write_state_backup};
 use rsl_core::storage::tools::Exactly;
-use rsl_core::storage::{CheckpointReader, OsDisk};
+use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Findings, Request};
 use serde_json::json;
@@ -165,7 +165,7 @@ impl BackupArgs {
             let (member, decree) = self.copy(set, &source)?;
             let (file, size) = (self.file.display(), std::fs::metadata(&self.file).map_or(0, |file| file.len()));
             // The decree is read from the file, because two copies may have finished at the same moment.
-            let decree = CheckpointReader::open(&OsDisk, &self.file).map_or(decree, |file| file.header().executed);
+            let decree = CheckpointReader::open(&ToolDisk::InPlace, &self.file).map_or(decree, |file| file.header().executed);
             let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string() });
             Ok(Done(line(format_args!("{file} has the state after decree {decree}")), fields))
         })

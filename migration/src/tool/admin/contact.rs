@@ -138,6 +138,9 @@ impl Contact {
             Ok((Answer::Findings(findings), _)) => Ok(*findings),
             Ok((Answer::Failed(why), _)) => Err(why),
             Ok(_) => Err("its answer is of another kind".to_owned()),
+            Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) => {
+                Err(format!("it does not answer in time: {error}"))
+            }
             Err(error) => Err(format!("it may run an earlier release, which compares nothing: {error}")),
         }
     }

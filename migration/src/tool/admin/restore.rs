@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use rsl_core::replica::{BackupError, find_restore_point, restore_to_point, restore_with_token};
 use rsl_core::storage::tools::{Until, member_directory, restored_members};
-use rsl_core::storage::{CheckpointReader, OsDisk};
+use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{MemberId, MemberSet, Node, SetId};
 use serde_json::json;
 
@@ -60,7 +60,7 @@ impl RestoreArgs {
     }
 
     fn restore(&self, nodes: Vec<Node>) -> Result<Done, String> {
-        let backup = CheckpointReader::open(&OsDisk, &self.file)
+        let backup = CheckpointReader::open(&ToolDisk::InPlace, &self.file)
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
         let (decree, members) = (backup.header().executed, restored_members(backup.header(), nodes));
         let (made, set) = self.make(&members, |own, _| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rsl_core::format::Repair;
 use rsl_core::storage::tools::{cancel_skip, order_skip, without_history};
-use rsl_core::storage::{Disk, OsDisk, read_execution, read_repairs};
+use rsl_core::storage::{Disk, ToolDisk, read_execution, read_repairs};
 use rsl_core::types::{CommandPosition, MemberId};
 use serde_json::json;
 
@@ -48,7 +48,7 @@ impl SkipArgs {
     }
 
     fn act(&self) -> std::io::Result<Done> {
-        let (disk, directory): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), &self.directory);
+        let (disk, directory): (Arc<dyn Disk>, _) = (Arc::new(ToolDisk::InPlace), &self.directory);
         let (position, text) = match self.position {
             Some(position) => {
                 self.order(&disk, position)?;
@@ -73,7 +73,7 @@ impl SkipArgs {
     /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which then crashes again.
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
         let (until, has_ended) = (Instant::now() + LOCK_TIMEOUT, || {
-            read_execution(&OsDisk, &self.directory).is_ok_and(|note| note.unfinished.is_some())
+            read_execution(&ToolDisk::InPlace, &self.directory).is_ok_and(|note| note.unfinished.is_some())
         });
         loop {
             match order_skip(disk, &self.directory, position, &self.without) {
@@ -88,11 +88,13 @@ impl SkipArgs {
     }
 
     fn show(&self) -> std::io::Result<Done> {
-        if let Some(why) = without_history(&OsDisk, &self.directory) {
+        if let Some(why) = without_history(&ToolDisk::InPlace, &self.directory) {
             return Err(std::io::Error::other(why));
         }
-        let (note, repairs) =
-            (read_execution(&OsDisk, &self.directory)?, read_repairs(&OsDisk, &self.directory)?);
+        let (note, repairs) = (
+            read_execution(&ToolDisk::InPlace, &self.directory)?,
+            read_repairs(&ToolDisk::InPlace, &self.directory)?,
+        );
         let unfinished = note.unfinished.map(|unfinished| (unfinished, note.why));
         let mut lines = vec![match &unfinished {
             Some((unfinished, why)) if why.is_empty() => format!("the last run has ended in {unfinished}"),

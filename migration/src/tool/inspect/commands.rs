@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rsl_core::node::replicated::{Basis, Kind, Request, RequestId, Time, load_head};
 use rsl_core::storage::tools::{journal_problem, read_chosen, without_history};
-use rsl_core::storage::{CheckpointReader, Disk, Listing, OsDisk};
+use rsl_core::storage::{CheckpointReader, Disk, Listing, ToolDisk};
 use rsl_core::types::{CommandPosition, Decree, Escaped};
 use rsl_core::wire::Vote;
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ impl Selection {
 
     /// Writes the selected commands, and then the problems. Returns whether there are none.
     pub(super) fn write(&self, dir: &Path, as_json: bool, mut out: impl Write) -> io::Result<bool> {
-        let listing = Listing::read(&OsDisk, dir)?;
+        let listing = Listing::read(&ToolDisk::InPlace, dir)?;
         let shown = if self.at.is_some() { usize::MAX } else { SHOWN };
         let (mut written, mut count) = (write!(out, "{}", if as_json { "{\"commands\":[" } else { "" }), 0);
         let mut problems = self.read(dir, &listing, &mut |entry| {
@@ -85,7 +85,7 @@ impl Selection {
 
     /// Calls `each` with the selected requests in their order. Returns the problems.
     fn read(&self, dir: &Path, listing: &Listing, each: &mut dyn FnMut(Entry<'_>)) -> Vec<String> {
-        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
         let (from, until) = self.bounds();
         let decree_of = |moment| if let Some(Moment::Position(at)) = moment { Some(at.decree) } else { None };
         let (first, limit) =
@@ -113,7 +113,7 @@ impl Selection {
                 }
             }
         };
-        let mut problems = Vec::from_iter(without_history(&OsDisk, dir));
+        let mut problems = Vec::from_iter(without_history(&ToolDisk::InPlace, dir));
         // After a gap or damage, the logs can be followed again from the next log or checkpoint on.
         let logs = listing.logs.iter().map(|name| Decree(name.0.saturating_sub(1)));
         let starts = logs.clone().chain(listing.checkpoints.iter().copied());
@@ -122,7 +122,7 @@ impl Selection {
             let end = read_chosen(&disk, dir, after, limit, &mut |vote| take(vote, true));
             let Some(problem) = end.problem else {
                 end.unproved.iter().for_each(|vote| take(vote, false));
-                problems.extend(journal_problem(&OsDisk, dir).filter(|_| end.last < limit));
+                problems.extend(journal_problem(&ToolDisk::InPlace, dir).filter(|_| end.last < limit));
                 break;
             };
             start = starts.clone().filter(|start| *start > after && *start >= end.last).min();
@@ -143,7 +143,7 @@ impl Selection {
 
 /// The time in a checkpoint. That of a state on disk has none.
 fn saved_time(checkpoint: &Path) -> Option<Time> {
-    load_head(&mut CheckpointReader::open(&OsDisk, checkpoint).ok()?).ok().map(|(_, _, time)| time)
+    load_head(&mut CheckpointReader::open(&ToolDisk::InPlace, checkpoint).ok()?).ok().map(|(_, _, time)| time)
 }
 
 impl Entry<'_> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rsl_core::format::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, TEMP_DIRECTORY, decode_defunct,
 };
-use rsl_core::storage::OsDisk;
+use rsl_core::storage::ToolDisk;
 use rsl_core::storage::tools::without_history;
 use rsl_core::storage::{SIGN_DIRECTORY, SIGN_FILE};
 use rsl_core::types::Decree;
@@ -90,7 +90,7 @@ impl WorkingDir {
         if !self.logs.is_empty() || !self.checkpoints.is_empty() {
             return None;
         }
-        without_history(&OsDisk, &self.path)
+        without_history(&ToolDisk::InPlace, &self.path)
     }
 
     /// Whether the guard file exists, which keeps a legacy replica from starting.

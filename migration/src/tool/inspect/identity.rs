@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use rsl_core::format::{IDENTITY_FILE, Identity};
-use rsl_core::storage::{IdentityAtStart, OsDisk, read_lineage};
+use rsl_core::storage::{IdentityAtStart, ToolDisk, read_lineage};
 use rsl_core::types::SetClaim;
 use serde_json::{Value, json};
 
@@ -86,8 +86,11 @@ pub(super) fn write_text(found: &IdentityAtStart, path: &Path, out: &mut impl Wr
     } else {
         pair("at a start", found.to_string())?;
     }
-    for fork in
-        read_lineage(&OsDisk, path).ok().flatten().iter().flat_map(|lineage| lineage.forks.iter().rev())
+    for fork in read_lineage(&ToolDisk::InPlace, path)
+        .ok()
+        .flatten()
+        .iter()
+        .flat_map(|lineage| lineage.forks.iter().rev())
     {
         pair("continues", format!("set {} after decree {}", fork.parent, fork.decree))?;
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rsl_core::format::Promise;
 use rsl_core::storage::{
-    CheckpointReader, Disk, IdentityAtStart, Note, OsDisk, Plan, PlannedStart, StoredPosition, tools,
+    CheckpointReader, Disk, IdentityAtStart, Note, Plan, PlannedStart, StoredPosition, ToolDisk, tools,
 };
 use rsl_core::types::{Ballot, Configuration, Escaped, MemberSet, Position, ProtocolVersion};
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ impl Restart {
         Ok(Restart {
             store: ours.outcome.as_ref().ok().and_then(|start| store::needed_by(&dir.path, start)),
             ours,
-            identity: IdentityAtStart::read(&OsDisk, &dir.path),
+            identity: IdentityAtStart::read(&ToolDisk::InPlace, &dir.path),
             legacy: legacy::restart(dir, members.are_passed())?,
         })
     }
@@ -122,7 +122,7 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
         Members::Given(members) => Some(Arc::clone(members)),
         Members::NotPassed => None,
     };
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
     let host = legacy::is_host_directory(dir)?;
     Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| is_usable(state, host)))
 }
@@ -136,7 +136,7 @@ pub const VOUCH: &str = "A copy of a running member looks like this, and so does
 /// # Errors
 /// When a file cannot be read.
 pub fn shortfall(dir: &WorkingDir) -> io::Result<Option<Note>> {
-    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), legacy::is_host_directory(dir)?);
+    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(ToolDisk::InPlace), legacy::is_host_directory(dir)?);
     tools::shortfall(&disk, &dir.path, &mut |state| is_usable(state, host))
 }
 
@@ -144,7 +144,7 @@ pub fn shortfall(dir: &WorkingDir) -> io::Result<Option<Note>> {
 /// report, or that it holds no history.
 #[must_use]
 pub fn refusal(dir: &WorkingDir, plan: &Plan) -> Option<String> {
-    tools::start_refusal(&OsDisk, &dir.path, plan)
+    tools::start_refusal(&ToolDisk::InPlace, &dir.path, plan)
 }
 
 /// Whether the application would load this state. The reference host's checks are known. Any other

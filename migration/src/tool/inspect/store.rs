@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use rsl_core::format::FileName;
-use rsl_core::storage::{CheckpointReader, OsDisk, PlannedStart, StoredPosition};
+use rsl_core::storage::{CheckpointReader, PlannedStart, StoredPosition, ToolDisk};
 use serde_json::{Value, json};
 
 /// The position that a checkpoint points to. `None` if it holds a state, or is damaged, which a survey reports.
 #[must_use]
 pub fn pointer_in(checkpoint: &Path) -> Option<StoredPosition> {
-    StoredPosition::pointer_in(&mut CheckpointReader::open(&OsDisk, checkpoint).ok()?).ok()?
+    StoredPosition::pointer_in(&mut CheckpointReader::open(&ToolDisk::InPlace, checkpoint).ok()?).ok()?
 }
 
 /// The position that the store of a directory must have reached. `None` if the files that this start reads hold the whole state.

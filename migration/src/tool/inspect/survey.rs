@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rsl_core::format::{DEFUNCT_FILE, IDENTITY_FILE, TEMP_DIRECTORY, decode_defunct};
 use rsl_core::storage::tools::journal_problem;
-use rsl_core::storage::{CheckpointReader, IdentityAtStart, OsDisk};
+use rsl_core::storage::{CheckpointReader, IdentityAtStart, ToolDisk};
 use rsl_core::types::{Decree, ProtocolVersion};
 
 use super::checkpoint::{Checkpoint, CheckpointView};
@@ -199,13 +199,13 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
     let mut problems = Problems::default();
     if look_at(path)?.is_dir() {
         let dir = WorkingDir::open(path)?;
-        if let Some(line) = identity::damage(&IdentityAtStart::read(&OsDisk, path)) {
+        if let Some(line) = identity::damage(&IdentityAtStart::read(&ToolDisk::InPlace, path)) {
             problems.add(line);
         }
-        if let Some(line) = rsl_core::storage::difference(&OsDisk, path) {
+        if let Some(line) = rsl_core::storage::difference(&ToolDisk::InPlace, path) {
             problems.add(line);
         }
-        if let Some(line) = journal_problem(&OsDisk, path) {
+        if let Some(line) = journal_problem(&ToolDisk::InPlace, path) {
             problems.add(line);
         }
         for (kind, file) in dir.files() {
@@ -256,7 +256,7 @@ fn survey_file(
             let mut view = CheckpointView::read(path, decree)?;
             // A checkpoint that a replica would skip counts as damaged, even if every field is
             // readable.
-            let replica = CheckpointReader::open(&OsDisk, path)
+            let replica = CheckpointReader::open(&ToolDisk::InPlace, path)
                 .and_then(|reader| decree.map_or(Ok(()), |decree| reader.expect_decree(Decree(decree))));
             if let Some(error) = replica.err().filter(|_| view.problems.is_empty()) {
                 view.problems.push(error.to_string());

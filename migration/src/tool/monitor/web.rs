@@ -5,15 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::extract::State;
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
-use axum::response::{Html, IntoResponse, Json};
-use axum::{Router, routing::get};
 use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use rsl_core::metrics::{Page, Server};
 use serde_json::{Value, json};
 
 use super::advice::advice;
@@ -31,27 +28,33 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 
 /// Serves the page until the process ends.
 pub(super) fn serve(address: SocketAddr, history: Shared) -> io::Result<()> {
-    // The server needs the timer to pause after a failed accept, usually for lack of file descriptors.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
-    runtime.block_on(async {
-        let listener = tokio::net::TcpListener::bind(address).await?;
-        output::announce(format_args!("http://{}/", listener.local_addr()?));
-        let routes = Router::new()
-            .route("/", get(page))
-            .route("/state", get(state))
-            .route("/metrics", get(metrics))
-            .with_state(history);
-        axum::serve(listener, routes).await
-    })
+    let pages = move |path: &str| match path {
+        "/" => Some(Page {
+            kind: "text/html; charset=utf-8",
+            headers: &[("content-security-policy", POLICY)],
+            text: include_str!("page.html").to_owned(),
+        }),
+        "/state" => Some(Page {
+            kind: "application/json",
+            headers: &[("cache-control", "no-store")],
+            text: state(&history.lock()).to_string(),
+        }),
+        "/metrics" => Some(Page {
+            kind: prometheus_text::CONTENT_TYPE,
+            headers: &[],
+            text: metrics_text(&history.lock()),
+        }),
+        _ => None,
+    };
+    let server = Server::start_pages(pages, address)?;
+    output::announce(format_args!("http://{}/", server.address()));
+    loop {
+        std::thread::park();
+    }
 }
 
-async fn page() -> impl IntoResponse {
-    ([(CONTENT_SECURITY_POLICY, POLICY)], Html(include_str!("page.html")))
-}
-
-/// Serves the data that the page displays, as JSON.
-async fn state(State(history): State<Shared>) -> impl IntoResponse {
-    let history = history.lock();
+/// The data that the page displays.
+fn state(history: &History) -> Value {
     let replicas: Vec<Value> = match history.last() {
         None => Vec::new(),
         Some(now) => {
@@ -78,20 +81,19 @@ async fn state(State(history): State<Shared>) -> impl IntoResponse {
             })
         })
         .collect();
-    let advice: Vec<Value> = advice(&history)
+    let advice: Vec<Value> = advice(history)
         .into_iter()
         .map(|advice| json!({ "urgency": advice.urgency.to_string(), "text": advice.text }))
         .collect();
-    let against = against_swap(&history);
-    let health = health(&history);
-    let body = json!({
+    let against = against_swap(history);
+    let health = health(history);
+    json!({
         "health": { "state": health.state.to_string(), "text": health.text },
         "replicas": replicas,
         "samples": samples,
         "advice": advice,
         "againstSwap": against,
-    });
-    ([(CACHE_CONTROL, "no-store")], Json(body))
+    })
 }
 
 fn replica_state(address: &str, id: Option<&str>, replica: &Result<Said, String>, newest: u64) -> Value {
@@ -111,10 +113,6 @@ fn replica_state(address: &str, id: Option<&str>, replica: &Result<Said, String>
             "checkpoint": said.checkpoint.map(|(decree, size)| json!([decree.to_string(), size])),
         }),
     }
-}
-
-async fn metrics(State(history): State<Shared>) -> impl IntoResponse {
-    ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], metrics_text(&history.lock()))
 }
 
 type Labels = Vec<(&'static str, String)>;

@@ -131,7 +131,7 @@ fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    rsl_core::log::to_stderr(rsl_core::log::Level::INFO)?;
     let (members, address) =
         var("STORE_HOSTS").map_or_else(|_| on_this_machine(&id), |hosts| on_hosts(&hosts))?;
     if let Ok(accepted) = var("STORE_THUMBPRINTS") {

@@ -7,13 +7,12 @@ use std::time::Duration;
 use job_queue::Queue;
 use rsl_core::replicated::{Member, OnDisk, Replicated, Settings, StoreResult};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tracing_subscriber::filter::LevelFilter;
 
 type Handle = Replicated<OnDisk<Queue>>;
 
 #[tokio::main]
 async fn main() {
-    tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
+    rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
     let result = run().await.inspect_err(|error| eprintln!("{error}"));
     // A return would wait for the next line of input.
     std::process::exit(result.is_err().into())

@@ -15,7 +15,6 @@ use std::time::{Duration, SystemTime};
 use rsl_core::replicated::{Application, Member, Replicated, Settings, Timed};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tracing_subscriber::filter::LevelFilter;
 
 /// A lock is free again after this time without renewal.
 const LEASE: Duration = Duration::from_secs(30);
@@ -112,7 +111,7 @@ async fn stop_signal() -> io::Result<()> {
 
 #[tokio::main]
 async fn main() {
-    tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
+    rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
     let result = run().await.inspect_err(|error| eprintln!("{error}"));
     // A return would wait for the next line of input.
     std::process::exit(result.is_err().into())

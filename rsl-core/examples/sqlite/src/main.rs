@@ -30,7 +30,7 @@ async fn run() -> StoreResult<()> {
     let settings = Settings::new("sqlite-data", &id, &members)?.wait_for_all_founders();
     // The log has a file, so that a script gets exactly one line for each statement.
     let log = fs::File::options().create(true).append(true).open(format!("sqlite-{id}.log"))?;
-    tracing_subscriber::fmt().with_writer(log).init();
+    rsl_core::log::to(log, rsl_core::log::Level::INFO)?;
     let database = Database::open(format!("sqlite-{id}.db").as_ref(), std::env::args().nth(2))?;
     let mut stop = std::pin::pin!(stop_signal());
     let database = tokio::select! {

@@ -14,7 +14,8 @@ use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
 use super::local::ACCEPT_PAUSE;
 use super::pipe_note::PipeNote;
-use crate::socket::NO_SIGNAL;
+use crate::descriptors::NotInherited;
+use crate::socket::{read_in_time, write_in_time};
 
 const STOP: Token = Token(0);
 
@@ -33,7 +34,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     let (mut socket, poll) = (UnixListener::from_std(socket.into()), Poll::new()?);
     poll.registry().register(&mut socket, Token(1), Interest::READABLE)?;
     let entrance = Entrance { path: path.to_owned(), stop: Waker::new(poll.registry(), STOP)? };
-    Ok((Listener { socket, poll }, entrance))
+    Ok((Listener { _not_inherited: NotInherited::new(&socket), socket, poll }, entrance))
 }
 
 /// The system calls a path that is too long an invalid argument.
@@ -80,6 +81,7 @@ impl Entrance {
 }
 
 pub(super) struct Listener {
+    _not_inherited: NotInherited,
     socket: UnixListener,
     poll: Poll,
 }
@@ -133,19 +135,19 @@ impl Stream {
 
 impl Read for Stream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read(into)
+        (&*self).read(into)
     }
 }
 
 impl Read for &Stream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        (&self.0).read(into)
+        read_in_time(&SockRef::from(&self.0), into)
     }
 }
 
 impl Write for &Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        SockRef::from(&self.0).send_with_flags(bytes, NO_SIGNAL)
+        write_in_time(&SockRef::from(&self.0), &[io::IoSlice::new(bytes)])
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -169,7 +169,7 @@ impl LearnStream {
     fn read_socket(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match &mut self.tls {
             Some(tls) => tls.read(&mut Quiet(&*self.stream), buffer),
-            None => (&*self.stream).read(buffer),
+            None => Quiet(&*self.stream).read(buffer),
         }
     }
 

@@ -26,6 +26,7 @@ const KEPT_BUFFER: usize = 1024 * 1024;
 pub(super) struct Carrier {
     trunks: Arc<Trunks>,
     id: TrunkId,
+    _not_inherited: crate::descriptors::NotInherited,
     socket: TcpStream,
     remote: SocketAddrV4,
     readable: bool,
@@ -52,7 +53,20 @@ impl Carrier {
         let (filled, output) = (received.len(), Vec::new());
         // The event loop drops an event that comes before it knows this client, so the first turn tries both.
         let (readable, writable) = (true, true);
-        Carrier { trunks, id, socket, remote, readable, writable, input, filled, output, written: 0 }
+        let _not_inherited = crate::descriptors::NotInherited::new(&socket);
+        Carrier {
+            trunks,
+            id,
+            _not_inherited,
+            socket,
+            remote,
+            readable,
+            writable,
+            input,
+            filled,
+            output,
+            written: 0,
+        }
     }
 
     /// Runs at `place` until the trunk has no lanes, or fails.

@@ -282,7 +282,7 @@ impl ExecutionOrder {
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
-        self.gap |= state.failure().is_some();
+        self.gap |= state.failure().is_some() || state.service.is_abandoned();
         if state.progress.lacks_state() && !self.gap {
             if has_loop {
                 return Due::CopyState;

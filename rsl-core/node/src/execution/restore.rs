@@ -136,7 +136,7 @@ impl RestoreTarget for Restoring<'_> {
     }
 
     fn has_failed(&self) -> bool {
-        self.executor.state.failure().is_some()
+        self.failure().is_some()
     }
 
     fn refusal(&self) -> Option<String> {
@@ -150,7 +150,7 @@ impl RestoreTarget for Restoring<'_> {
     fn execute(&mut self, vote: &Vote) -> bool {
         let Executor { state, host } = self.executor;
         host.replaying(vote);
-        if state.failure().is_some() {
+        if self.has_failed() {
             return false;
         }
         state.service.read_ahead(vote);
@@ -171,7 +171,7 @@ impl RestoreTarget for Restoring<'_> {
 
     fn save(&mut self, into: &mut dyn Write) -> SaveAnswer {
         let _lock = self.executor.state.callbacks.shared();
-        if self.executor.state.failure().is_some() || self.provenance.has_other_list {
+        if self.has_failed() || self.provenance.has_other_list {
             SaveAnswer::Failed
         } else {
             self.executor.write_state(into)
@@ -217,6 +217,7 @@ impl StartTarget for Restoring<'_> {
     }
 
     fn failure(&self) -> Option<String> {
-        self.executor.state.failure().map(str::to_owned)
+        let state = self.executor.state;
+        state.failure().or(state.service.is_abandoned().then_some("the replica ends")).map(str::to_owned)
     }
 }

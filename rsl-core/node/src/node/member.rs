@@ -126,7 +126,9 @@ impl Member {
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
         let has_legacy_peers = environment.has_legacy_peers();
-        cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining());
+        // The system of a frozen member accepts connections too, so only a member's own messages show its library.
+        let has_spoken = || identity.machine.features().any(|(_, features)| features == Some(0));
+        cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_spoken());
         if mem::replace(&mut self.has_legacy_peers, has_legacy_peers) != has_legacy_peers {
             let interval = if has_legacy_peers { LEGACY_READ_INTERVAL } else { Duration::ZERO };
             cx.events.insert(0, Event::ReadInterval(interval));

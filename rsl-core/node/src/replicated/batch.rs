@@ -53,6 +53,7 @@ pub struct Batch<'a, Answer> {
     pub(super) time: Time,
     pub(super) rules: &'a Rules,
     pub(super) is_trusted: bool,
+    pub(super) service: &'a crate::ServiceState,
     pub(super) clients: &'a RwLock<Clients>,
     pub(super) fingerprint: fn(&[u8]) -> Fingerprint,
     pub(super) answers: &'a mut Answers,
@@ -95,6 +96,10 @@ impl<T: Answer> Batch<'_, T> {
         let skipped = &self.rules.skipped;
         let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
+            // A store would commit the part that it has.
+            if self.notebook.is_none() && self.service.is_abandoned() {
+                break;
+            }
             let at = Position { decree: self.vote.decree(), index };
             let id = match request.kind {
                 Kind::Numbered(id) | Kind::Checked(id) => {

@@ -13,7 +13,7 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::proof::{Print, Witness, caught, note_failure, noting_failure, proof};
+use super::proof::{Print, WhileRunning, Witness, caught, note_failure, noting_failure, proof};
 use super::request::{Head, Kind};
 use super::rules::TooOld;
 use super::submit::Leadership;
@@ -202,7 +202,12 @@ impl<A: Application> Core<A> {
         });
         applied.inspect_err(|_| self.end_term())?;
         if count != vote.request_count() {
-            return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands").into());
+            let why = if service.is_abandoned() {
+                "a batch is incomplete"
+            } else {
+                "`apply` has returned before `Batch::run` had all commands"
+            };
+            return Err(io::Error::other(why).into());
         }
         state.is_torn = false;
         self.recent.add(vote, state.time, repeats, state.answers.take());
@@ -256,7 +261,7 @@ impl<A: Application> Core<A> {
         };
         let apply = || {
             let is_trusted = self.has_versions() || service.is_readable(decree);
-            state.apply((vote, is_trusted), host, &self.clients, &mut applying, done)?;
+            state.apply((vote, is_trusted), (host, service), &self.clients, &mut applying, done)?;
             self.set_alarm(state, host)
         };
         let failure = match catch_unwind(AssertUnwindSafe(apply)) {
@@ -313,7 +318,7 @@ impl<A: Application> Core<A> {
         let has_time = now >= *self.digest_at.lock();
         let applied = &mut *service.applied.lock();
         let is_due = applied.agreement.needs_digest(decree).unwrap_or(has_time || is_demanded);
-        if self.traits.has_digest && is_due {
+        if self.traits.has_digest && is_due && !service.is_abandoned() {
             applied.left_out = None;
             return Some(DueDigest { decree, since: now });
         }
@@ -368,6 +373,8 @@ impl<A: Application> Core<A> {
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
         let (service, version) = (host.service(), self.traits.version);
         service.attach(self.traits);
+        let mut from = from.map(|from| WhileRunning(from, &service));
+        let from = from.as_mut().map(|from| from as &mut dyn Read);
         // The checkpoints of a state on disk do not depend on its `save`.
         if !self.is_on_disk() {
             self.service.lock().clone_from(&service);

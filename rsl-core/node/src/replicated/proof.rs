@@ -40,7 +40,7 @@ pub(super) fn noting_failure(
     into: &mut dyn Write,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut into = Watched { into, has_failed: false };
+    let mut into = Watched { into, service, has_failed: false };
     let saved = save(&mut into);
     match &saved {
         Ok(()) => *service.failed_save.lock() = None,
@@ -50,14 +50,31 @@ pub(super) fn noting_failure(
     saved
 }
 
+/// Fails a stream of the application when the replica ends, so that the end does not wait for a whole state.
+fn check_running(service: &ServiceState) -> io::Result<()> {
+    if service.is_abandoned() { Err(io::Error::other("the replica ends")) } else { Ok(()) }
+}
+
+/// The stream of a load.
+pub(super) struct WhileRunning<'a>(pub(super) &'a mut dyn Read, pub(super) &'a ServiceState);
+
+impl Read for WhileRunning<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        check_running(self.1).and_then(|()| self.0.read(into))
+    }
+}
+
 struct Watched<'a> {
     into: &'a mut dyn Write,
+    service: &'a ServiceState,
     has_failed: bool,
 }
 
 impl Write for Watched<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.into.write(bytes).inspect_err(|_| self.has_failed = true)
+        check_running(self.service)
+            .and_then(|()| self.into.write(bytes))
+            .inspect_err(|_| self.has_failed = true)
     }
 
     fn flush(&mut self) -> io::Result<()> {

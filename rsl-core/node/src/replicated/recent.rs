@@ -120,6 +120,11 @@ impl Recent {
         }
     }
 
+    /// The position from which all commands are kept.
+    pub fn oldest(&self) -> Position {
+        self.kept.lock().oldest
+    }
+
     /// The first decree that may have a command at `from` or later. If `from` was dropped, the error is the oldest kept position.
     pub fn find(&self, from: Position) -> Result<Option<Arc<AppliedDecree>>, Position> {
         let kept = self.kept.lock();

@@ -111,7 +111,7 @@ impl<A: Application> State<A> {
     pub(super) fn apply(
         &mut self,
         (vote, is_trusted): (&Vote, bool),
-        host: &impl Host,
+        (host, service): (&impl Host, &crate::ServiceState),
         clients: &RwLock<Clients>,
         applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),
@@ -125,6 +125,7 @@ impl<A: Application> State<A> {
             time,
             rules,
             is_trusted,
+            service,
             clients,
             fingerprint: self.fingerprint,
             answers,

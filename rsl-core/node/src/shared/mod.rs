@@ -178,6 +178,10 @@ impl NodeState {
     /// Notes that the application cannot continue. The first call returns the reason with which the caller stops the replica.
     pub fn note_failure(&self, why: String) -> Option<StopReason> {
         self.failure.set(why.clone()).ok()?;
+        if self.service.is_abandoned() {
+            tracing::info!(why, "the application's work is given up, because the replica ends");
+            return None;
+        }
         tracing::error!(alert = true, why, "the application cannot continue: the replica stops");
         Some(StopReason::ApplicationFailed(why))
     }

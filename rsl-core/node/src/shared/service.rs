@@ -139,12 +139,31 @@ pub struct ServiceState {
     /// members from which a primary could copy it.
     pub(crate) failed_save: Mutex<Option<String>>,
     pub(crate) failed_save_of_others: Mutex<Option<String>>,
+    /// A member is known to run release 1.1.0 or an earlier one.
+    pub(crate) has_earlier_release: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 impl ServiceState {
     /// Whether the application is a `Replicated`.
     pub fn is_on(&self) -> bool {
         self.traits.get().is_some()
+    }
+
+    /// The program has asked the replica to end. A `Replicated` then gives up its backlog, a save and a load, because the next start needs
+    /// none of them. An application with callbacks finishes its work, as in legacy [PROTO-170].
+    pub fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether the application is a `Replicated` that [gives up its work](Self::abandon).
+    pub fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::SeqCst) && self.is_on()
+    }
+
+    /// Whether a member is known to run release 1.1.0 or an earlier one.
+    pub fn has_earlier_release(&self) -> bool {
+        self.has_earlier_release.load(Ordering::Relaxed)
     }
 
     /// Stores the settings. Called before the start.

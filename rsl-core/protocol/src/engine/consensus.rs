@@ -61,6 +61,8 @@ pub trait Consensus: Sized + Send {
     fn accepted(&self) -> Decree { self.status().accepted.decree }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
+    /// Whether the last election of this replica follows a handover, a call of the application or a change of the members.
+    fn is_election_planned(&self) -> bool { false }
     /// What the driver has to record as missing in the directory.
     fn return_mark(&self) -> Option<Position> { None }
     /// Whether the directory may lack something.
@@ -185,6 +187,10 @@ impl Consensus for Engine {
 
     fn reached(&self) -> (Position, u32) {
         (self.cx.accepted.position(), self.cx.configuration.number)
+    }
+
+    fn is_election_planned(&self) -> bool {
+        self.leadership.is_planned()
     }
 
     fn reach(&self) -> Reach {

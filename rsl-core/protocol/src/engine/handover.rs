@@ -204,7 +204,7 @@ impl Handover {
         if cx.now >= successor.until {
             // The request may still be on its way, and the next vote voids it.
             (self.successor, self.needs_vote) = (None, true);
-            tracing::warn!(%member, "this member has not taken over: it is busy, declines to lead, or runs an earlier release");
+            tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");
         } else if !proposer.has_votes_in_flight()
             && acknowledged == Some(newest.decree)
             && successor.told.replace(newest) != Some(newest)

@@ -19,7 +19,7 @@ use super::emitter::Emitter;
 use super::input::Origin;
 use super::proposer::Proposer;
 use super::subscription::Subscription;
-use crate::types::{Instant, MemberId};
+use crate::types::{Ballot, Instant, MemberId};
 use crate::wire::Prepare;
 
 pub(super) use candidacy::Candidacy;
@@ -56,6 +56,8 @@ pub(super) struct Leadership {
     traffic: Traffic,
     /// Call an election at once, without waiting for the election timer.
     is_forced: bool,
+    /// See [`Consensus::is_election_planned`](super::Consensus::is_election_planned).
+    is_planned: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,
     /// When this replica has last failed as primary.
@@ -84,6 +86,10 @@ pub(super) struct Leadership {
 impl Leadership {
     pub(super) const fn is_forced(&self) -> bool {
         self.is_forced
+    }
+
+    pub(super) const fn is_planned(&self) -> bool {
+        self.is_planned
     }
 
     pub(super) const fn next_round_at(&self) -> Option<Instant> {
@@ -187,6 +193,10 @@ impl Leadership {
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.candidate = None;
         self.suspend_rounds();
+        if cx.role == Role::Preparing {
+            let begins_configuration = cx.configuration.number > 1 && cx.accepted.ballot() == Ballot::EMPTY;
+            self.is_planned = self.is_forced || begins_configuration;
+        }
         // A candidate that has failed needs a pre-vote for its next attempt, whoever has asked for the first.
         if matches!(cx.role, Role::Secondary | Role::Primary)
             || (cx.role == Role::Preparing && cx.settings.fast_failover)

@@ -301,7 +301,7 @@ impl Administration {
             ));
         }
         let decree = self.files.current_checkpoint().ok_or(io::ErrorKind::NotFound)?;
-        let file = File::open(self.files.directory().disk().real_path(&self.files.checkpoint_path(decree)))?;
+        let file = self.files.directory().disk().open_to_send(&self.files.checkpoint_path(decree))?;
         Ok((file.metadata()?.len(), file))
     }
 }

@@ -115,7 +115,7 @@ struct LearnFiles {
 impl LearnFiles {
     /// The directory may have been renamed [HARD-399].
     fn open(&self, path: &std::path::Path) -> Option<File> {
-        limits::open_reserved(|| File::open(self.files.directory().disk().real_path(path))).ok()
+        limits::open_reserved(|| self.files.directory().disk().open_to_send(path)).ok()
     }
 
     /// Counts a file that was sent. The network time is excluded [API-30].

@@ -95,7 +95,7 @@ impl<C: Consensus> Driver<C> {
     fn observe(&self, observation: &Observation) {
         match *observation {
             Observation::Role(role) => {
-                if role == Role::Preparing {
+                if role == Role::Preparing && !self.node.core().is_election_planned() {
                     self.shared.counters.election();
                 }
                 self.shared.reads.wake();

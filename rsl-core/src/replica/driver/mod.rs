@@ -212,7 +212,7 @@ impl<C: Consensus> Driver<C> {
                 })));
             }
             LoopMessage::Resolved(node) => {
-                if !self.members.resolved(self.shared.clock.now(), &node, &mut self.net) {
+                if !self.members.resolved(self.shared.clock.now(), &node, &mut self.net, &mut self.events) {
                     return None;
                 }
                 let (member, port) = (node.id, node.rsl_port);

@@ -11,7 +11,7 @@ use crate::node::replicated::TIMEKEEPING;
 use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
 use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Until};
-use crate::storage::{Disk, OsDisk};
+use crate::storage::{Disk, OsDisk, ToolDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
 /// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. Only its owner
@@ -66,9 +66,9 @@ fn replace_backup(
 ) -> io::Result<Decree> {
     let (path, earlier) = target(path)?;
     let private = Arc::new(PrivateDisk::ForBackup(OnceLock::new()));
-    let protect = |temporary: &Path, stage| {
+    let protect = |_: &Path, stage| {
         let Some(earlier) = earlier.as_ref().filter(|_| stage == Stage::Written) else { return Ok(()) };
-        let file = private.reopen(temporary)?;
+        let file = private.reopen()?;
         inherit(&file, earlier).and_then(|()| file.sync_all())
     };
     let disk: Arc<dyn Disk> = Arc::<PrivateDisk>::clone(&private);
@@ -95,7 +95,7 @@ pub fn restore_with_token(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
-    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
     let members = crate::settings::without_stand_ins(members);
     fill_privately(own, |own| tools::restore_with_token(&disk, backup, own, members, token))
 }
@@ -115,7 +115,7 @@ fn fill_privately(
 /// # Errors
 /// When the backup is damaged, or the logs do not lead from it to the cut.
 pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<RestorePoint, BackupError> {
-    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
     RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
 }
 

@@ -1,7 +1,6 @@
 //! Keeps copies of a state from the other users of the machine. On Windows, a new file has the permissions of its directory.
 //!
-//! Root may run these tools in a directory that another user can write, and that user can put a link in the place of any name. So
-//! owners and permissions are changed through open files, and a file that is written is never a symbolic link.
+//! As in [`ToolDisk`], owners and permissions are changed through open files, because another user may put a link in the place of a name.
 
 use std::fs;
 use std::io;
@@ -10,8 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use crate::format::TEMP_DIRECTORY;
-use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk};
+use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk, ToolDisk};
 
 /// The disk of the operating system, on which only the owner can open a new file. That holds from its creation on, because somebody
 /// who has opened it while it was empty could read it later.
@@ -19,78 +17,59 @@ use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsD
 pub enum PrivateDisk {
     /// For the one new file of a backup, which belongs to this process. It stays open here, so that its name is used only once.
     ForBackup(OnceLock<fs::File>),
-    /// New files and directories belong to the owner of the directory above them, so that root can fill a directory for the user of a
-    /// service.
+    /// The same as [`ToolDisk::Private`].
     ForMembers,
 }
 
 impl PrivateDisk {
-    fn create(&self, path: &Path) -> io::Result<fs::File> {
-        let file = for_writing().create_new(true).open(path)?;
-        match self {
-            PrivateDisk::ForBackup(kept) => drop(kept.set(file.try_clone()?)),
-            PrivateDisk::ForMembers => give_away(&file, path),
-        }
-        Ok(file)
-    }
-
-    /// Opens an existing file for writing.
-    pub(super) fn reopen(&self, path: &Path) -> io::Result<fs::File> {
+    /// The file of a backup, which has been created.
+    pub(super) fn reopen(&self) -> io::Result<fs::File> {
         match self {
             PrivateDisk::ForBackup(kept) => kept.get().ok_or(io::ErrorKind::NotFound)?.try_clone(),
-            PrivateDisk::ForMembers => for_writing().open(path),
+            PrivateDisk::ForMembers => Err(io::ErrorKind::NotFound.into()),
         }
     }
 }
 
 impl Disk for PrivateDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        match mode {
-            OpenMode::Read => OsDisk.open(path, mode),
-            OpenMode::Write => self.reopen(path).map(OsDisk::adopt),
-            OpenMode::Create => self.create(path).map(OsDisk::adopt),
+        match (self, mode) {
+            (PrivateDisk::ForBackup(_), OpenMode::Write) => self.reopen().map(OsDisk::adopt),
+            (PrivateDisk::ForBackup(kept), OpenMode::Create) => {
+                let file = for_writing().create_new(true).open(path)?;
+                drop(kept.set(file.try_clone()?));
+                Ok(OsDisk::adopt(file))
+            }
+            _ => ToolDisk::Private.open(path, mode),
         }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        OsDisk.rename(from, to)
+        ToolDisk::Private.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        OsDisk.remove(path)
+        ToolDisk::Private.remove(path)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
-        OsDisk.list(directory)
+        ToolDisk::Private.list(directory)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        // Whoever opens a member directory deletes all files in this one.
-        if directory.ends_with(TEMP_DIRECTORY) && directory.is_symlink() {
-            return Err(io::Error::other("it is a symbolic link"));
-        }
-        if fs::create_dir(directory).is_err() {
-            // It may exist already.
-            return OsDisk.create_dir(directory);
-        }
-        #[cfg(unix)]
-        give_away(&open_directory(directory)?, directory);
-        Ok(())
+        ToolDisk::Private.create_dir(directory)
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        OsDisk.sync_dir(directory)
+        ToolDisk::Private.sync_dir(directory)
     }
 
     fn free_space(&self, directory: &Path) -> io::Result<u64> {
-        OsDisk.free_space(directory)
+        ToolDisk::Private.free_space(directory)
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
-        OsDisk::lock_with(directory, |path| match self.create(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.reopen(path),
-            created => created,
-        })
+        ToolDisk::Private.lock(directory)
     }
 }
 
@@ -109,17 +88,18 @@ fn open_directory(path: &Path) -> io::Result<fs::File> {
     if directory.metadata()?.is_dir() { Ok(directory) } else { Err(io::ErrorKind::NotADirectory.into()) }
 }
 
-/// Gives what was just created at `path` to the owner of the directory above it.
-#[cfg(unix)]
-fn give_away(new: &fs::File, path: &Path) {
-    if let Some(above) = path.parent().and_then(|above| above.metadata().ok()) {
-        // Only root may give a file away, and only root needs to.
-        let _ = fchown(new, Some(above.uid()), Some(above.gid()));
+/// Warns if any user of the machine can change the files of a member.
+pub(crate) fn warn_if_public(directory: &Path) {
+    #[cfg(unix)]
+    if directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0) {
+        tracing::warn!(
+            directory = %directory.display(),
+            "every user of this machine can write to this directory, and so change the state of the set: run `chmod o-w` on it"
+        );
     }
+    #[cfg(not(unix))]
+    let _ = directory;
 }
-
-#[cfg(not(unix))]
-const fn give_away(_: &fs::File, _: &Path) {}
 
 /// Closes a member directory to other users, so that the files which its replica writes later are private too.
 pub fn make_private(directory: &Path) {
@@ -157,7 +137,7 @@ mod tests {
 
     use super::super::write_state_backup;
     use super::*;
-    use crate::format::{LOCK_FILE, OWNER_FILE};
+    use crate::format::{LOCK_FILE, OWNER_FILE, TEMP_DIRECTORY};
     use crate::settings::forms::Address;
     use crate::types::{Decree, MemberId, MemberSet};
 

@@ -6,10 +6,11 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::resolver::Resolver;
+use crate::settings::forms::address_of;
 use crate::types::{Configuration, Instant, LogLimit, MemberId, Node};
 
 /// The advice to the operator.
-const ADVICE: &str = "let the host name in its entry resolve to the new address, or put that into the entry with a configuration \
+const ADVICE: &str = "if its machine has several addresses, set listen there to the listed one. If it has moved, let the host name in its entry resolve to the new address, or put that into the entry with a configuration \
                       change (`rsl member move`, or ChangeConfiguration). If a majority has moved, there is no primary for that: stop all \
                       members, and run `rsl convert DIR --members LIST` with the new addresses on each directory. Behind a proxy or NAT, use TLS and set \
                       known_by_certificate (see docs/RECOVERY.md#a-member-has-moved)";
@@ -96,8 +97,8 @@ fn differs(known: &Node, own: &Node) -> bool {
 
 /// The address, port and host name in the form of a member list.
 fn place(node: &Node) -> String {
-    let address = format!("{}:{}", node.ip, node.rsl_port);
-    if node.host_name.is_empty() {
+    let address = address_of(node);
+    if node.host_name.is_empty() || node.ip.is_unspecified() {
         return address;
     }
     format!("{address} ({})", String::from_utf8_lossy(&node.host_name))

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use super::address_check::AddressCheck;
 use super::resolver::Resolver;
-use crate::net::PacketService;
 use crate::net::address::real_ip;
+use crate::net::{NetEvent, PacketService};
 use crate::replica::shared::Shared;
 use crate::types::{Configuration, Instant, MemberId, Node};
 
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
-    /// Whether this replica is known by its name alone, and has to tell the members that it invites where that leads.
-    resolves_itself: bool,
+    /// This replica is known by its name alone. It then has to tell the members that it invites where that leads, if its connections do
+    /// not show that, and to call from there, if it listens on all addresses.
+    announces_address: bool,
+    chooses_source: bool,
     own_ip: Option<Ipv4Addr>,
     /// The one that the engine reported last.
     configuration: Configuration,
@@ -25,11 +27,14 @@ pub(crate) struct Members {
 impl Members {
     pub(crate) fn new(shared: &Shared, configuration: Configuration, resolver: Arc<Resolver>) -> Members {
         let own = shared.node.clone();
-        let resolves_itself =
-            shared.config.known_by_certificate && own.ip.is_unspecified() && !own.host().is_empty();
+        let (config, has_only_name) = (&shared.config, own.ip.is_unspecified() && !own.host().is_empty());
         Members {
+            announces_address: has_only_name && config.known_by_certificate,
+            // A ported service does not expect a call of ResolveNode for itself.
+            chooses_source: has_only_name
+                && config.local_ip(&own).is_unspecified()
+                && !config.legacy_main_thread,
             own,
-            resolves_itself,
             own_ip: None,
             configuration,
             resolver,
@@ -63,17 +68,26 @@ impl Members {
             self.resolver.hold_back();
         }
         self.resolver.set_peers(&peers);
-        if self.resolves_itself {
+        if self.announces_address || self.chooses_source {
             self.resolver.confirm(self.own.clone());
         }
         self.configuration = configuration;
     }
 
     /// Gives the network what the resolver has found. Returns whether the node is a peer.
-    pub(crate) fn resolved(&mut self, now: Instant, node: &Node, net: &mut PacketService) -> bool {
+    pub(crate) fn resolved(
+        &mut self,
+        now: Instant,
+        node: &Node,
+        net: &mut PacketService,
+        events: &mut Vec<NetEvent>,
+    ) -> bool {
         if node.id == self.own.id {
             // The stand-in of an IPv6 address means nothing to others.
-            self.own_ip = Some(node.ip).filter(|ip| real_ip(*ip).is_ipv4());
+            self.own_ip = Some(node.ip).filter(|ip| self.announces_address && real_ip(*ip).is_ipv4());
+            if self.chooses_source {
+                net.set_own_addresses(now, self.resolver.addresses(node.id), events);
+            }
             return false;
         }
         net.set_address(node.id, SocketAddrV4::new(node.ip, node.rsl_port), node.effective_learn_port());

@@ -15,6 +15,7 @@ use crate::engine::{Role, Status, StopReason};
 use crate::net::NetStats;
 use crate::net::tls::Tls;
 use crate::node::files::Checkpoints;
+use crate::settings::forms::address_of;
 use crate::storage::{Disk as _, OsDisk};
 use crate::types::{Decree, MemberId, Node, SetId};
 
@@ -37,6 +38,7 @@ struct Registered {
 pub(crate) struct Reading {
     pub(crate) node: Arc<Node>,
     pub(crate) life: Life,
+    pub(crate) awaited_port: Option<std::net::SocketAddr>,
     pub(crate) role: Role,
     /// The last decrees known to be chosen, and executed.
     pub(crate) passed: Decree,
@@ -114,7 +116,7 @@ impl Replicas {
         for (_, shared) in runs.iter().filter(|(_, shared)| !shared.is_unload_wanted()) {
             shared.stop(StopReason::Unloaded);
         }
-        runs.iter().map(|(node, _)| format!("replica {} at {}:{}", node.id, node.ip, node.rsl_port)).collect()
+        runs.iter().map(|(node, _)| format!("replica {} at {}", node.id, address_of(node))).collect()
     }
 
     /// Reads them all. Waits at most a second for their loops.
@@ -168,6 +170,7 @@ impl Reading {
             completing_for: shared.completions.as_ref().map_or(Duration::ZERO, |calls| calls.running_for()),
             node,
             life: shared.life(),
+            awaited_port: *shared.awaited_port.lock(),
             role: if shared.is_running() { shared.progress.role() } else { Role::Inactive },
             passed: shared.progress.passed(),
             executed: shared.progress.executed(),

@@ -1,7 +1,7 @@
 //! The state that the threads of a replica share.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddrV4;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
@@ -68,6 +68,8 @@ pub(crate) struct Shared {
     pub(crate) tls: Tls,
     /// Names the replica in the log lines of its threads.
     pub(crate) span: tracing::Span,
+    /// The port that a start is trying to listen on.
+    pub(crate) awaited_port: Mutex<Option<SocketAddr>>,
     /// The peers as they were resolved last.
     pub(crate) resolved: Mutex<BTreeMap<MemberId, Node>>,
     pub(crate) execution: ExecutionQueue,
@@ -195,9 +197,10 @@ impl Shared {
                 parent: None,
                 "replica",
                 id = %setup.node.id,
-                address = %SocketAddrV4::new(setup.node.ip, setup.node.rsl_port),
+                address = %crate::settings::forms::address_of(&setup.node),
                 log = setup.log
             ),
+            awaited_port: Mutex::default(),
             resolved: Mutex::default(),
             execution: ExecutionQueue::new(&state),
             reads: FastReads::new(config, config.queue_limit, Arc::clone(&state.progress)),
@@ -254,6 +257,11 @@ impl Shared {
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
         // The application may have failed in the last callbacks, or in the start of this run.
         let reason = match (reason, self.failure()) {
+            (StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_), _)
+                if self.service.is_abandoned() =>
+            {
+                StopReason::Unloaded
+            }
             (
                 StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_),
                 Some(why),
@@ -320,6 +328,11 @@ impl Shared {
         self.unload_wanted.load(Ordering::Acquire)
     }
 
+    fn want_unload(&self) {
+        self.unload_wanted.store(true, Ordering::Release);
+        self.service.abandon();
+    }
+
     /// Waits for the end of this run. `None` means that the replica continues in a new run.
     pub(crate) fn wait_for_end(&self) -> Option<StopReason> {
         let mut life = self.life.lock();
@@ -336,7 +349,7 @@ impl Shared {
     /// another way first.
     pub(crate) fn unload(&self) -> Receiver<Ending> {
         let (unloader, ending) = mpsc::channel();
-        self.unload_wanted.store(true, Ordering::Release);
+        self.want_unload();
         self.mailbox.post(LoopMessage::Unload(unloader));
         ending
     }
@@ -344,7 +357,7 @@ impl Shared {
     /// Asks the loop to end the replica for this reason.
     pub(crate) fn stop(&self, reason: StopReason) {
         if reason == StopReason::Unloaded {
-            self.unload_wanted.store(true, Ordering::Release);
+            self.want_unload();
         }
         self.mailbox.post(LoopMessage::Stop(reason));
     }

@@ -17,7 +17,7 @@ use crate::replica::apply::Reload;
 use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::Parts;
-use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
+use crate::replica::files::{FileSettings, SystemTimer, reserve_for, warn_if_public};
 use crate::replica::peers::Addresses;
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
@@ -117,7 +117,9 @@ impl Reload for Launcher {
         self.replica.continue_as(Arc::clone(&next));
         next.tell_election_delay();
         if let Err(error) = (self.launch)(self, &next) {
-            tracing::error!(%error, "in-place restart failed");
+            if !next.service.is_abandoned() {
+                tracing::error!(%error, "in-place restart failed");
+            }
             self.abort_reads(&next);
             let _inside = next.callbacks.unlocked();
             self.machine.shut_down(Refused::ShuttingDown);
@@ -153,11 +155,14 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
             (Home::Shared(loop_place.clone()), Some(loop_place), Some(place()?))
         }
     };
+    let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
+    *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
     // The log may contain a vote above the message limit. Promises with this vote and its new proposal must still be
     // delivered [DEC-19].
     net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
+    *shared.awaited_port.lock() = Some(learn_port);
     let servers = Servers::start(setup, &launcher.replica, machine, &started.files, learn_place).map_err(
         |failure| {
             let explain = |error| limits::explain_thread(limits::explain(error));
@@ -167,6 +172,8 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
             }
         },
     )?;
+
+    *shared.awaited_port.lock() = None;
 
     let (settings, now, mut actions) = (node_settings(setup, shared), shared.clock.now(), Vec::new());
     let node =
@@ -242,6 +249,9 @@ fn restore_state(
     let host = MachineHost::new(shared, &**machine, &path);
     let started = start.run(open_journal, &mut Restoring::for_start(host.executor(), &path), &mut random)?;
     shared.held.get_or_init(|| started.files.directory().disk().real_path(&path));
+    if !shared.is_reload {
+        warn_if_public(&path);
+    }
     shared.restored(&started, setup.version);
     shared.counters.start(shared.clock.now(), started.recovered.executed);
     Ok(started)

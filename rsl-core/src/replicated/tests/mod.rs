@@ -11,6 +11,7 @@ mod many;
 mod on_disk;
 mod on_loop;
 mod once;
+mod signals;
 mod time;
 mod timeouts;
 mod tls;

@@ -61,6 +61,8 @@ impl Service {
         let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
         cx.state.service.knows_keys.store(all_have, Ordering::Release);
         cx.state.service.lacks_keys.store(has_keys().any(|has| has == Some(false)), Ordering::Release);
+        let is_earlier = |member| self.report_of(member).is_some_and(|report| report.state.is_none());
+        cx.state.service.has_earlier_release.store(others(cx).any(is_earlier), Ordering::Relaxed);
     }
 
     pub(super) fn watch_versions(&mut self, cx: &Context<impl Consensus>, peers: Peers<'_>) {

@@ -1,0 +1,78 @@
+//! The position of a subscription names its history, because a recovered or restored set has other commands at the same positions.
+//!
+//! Clients store a position as its two numbers, so the name stands in there. The position before command `k` of decree `d` has the decree
+//! `d - 1`, and an index beyond any batch:
+//!
+//! | bits of the index | value |
+//! |---|---|
+//! | 31 | 1 |
+//! | 16 to 30 | a hash of the set's identity, below `0x7fff` |
+//! | 0 to 15 | `k` |
+//!
+//! So the positions of a subscription still ascend, and none is above a command that the subscriber lacks.
+
+use super::Position;
+use crate::types::SetId;
+
+const IS_NAMED: u32 = 1 << 31;
+const INDEX_BITS: u32 = 16;
+/// The highest hash is left out, because a program may use the highest index for the end of a decree.
+const HASHES: u32 = 0x7fff;
+
+/// A hash of the identity of a set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct History(u32);
+
+impl History {
+    pub(super) fn of(set: SetId) -> History {
+        History(u32::try_from(set.fingerprint() % u64::from(HASHES)).unwrap_or_default())
+    }
+
+    /// The same position with the name of this history, if it has room for that.
+    pub(super) fn name(self, at: Position) -> Position {
+        if at.decree.0 == 0 || at.index >> INDEX_BITS != 0 {
+            return at;
+        }
+        Position { decree: at.decree.previous(), index: IS_NAMED | self.0 << INDEX_BITS | at.index }
+    }
+
+    /// The plain position, and the history that it names.
+    pub(super) fn split(at: Position) -> (Position, Option<History>) {
+        let hash = (at.index & !IS_NAMED) >> INDEX_BITS;
+        if at.index < IS_NAMED || hash == HASHES || at.decree.0 == u64::MAX {
+            return (at, None);
+        }
+        (Position { decree: at.decree.next(), index: at.index % (1 << INDEX_BITS) }, Some(History(hash)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Decree;
+
+    const fn at(decree: u64, index: u32) -> Position {
+        Position { decree: Decree(decree), index }
+    }
+
+    /// Clients keep these numbers for any time.
+    #[test]
+    fn a_named_position_has_fixed_numbers() {
+        let history = History::of("0500000000000000ffffff0000000000".parse().unwrap());
+        assert_eq!(history.name(at(17, 3)), at(16, 0x81fa_0003));
+        assert_eq!(History::split(at(16, 0x81fa_0003)), (at(17, 3), Some(history)));
+    }
+
+    #[test]
+    fn named_positions_ascend_and_precede_the_next_command() {
+        let plain = [at(1, 0), at(1, 1), at(1, 0xffff), at(1, 0x1_0000), at(2, 0), at(2, 7)];
+        for history in [History(0), History(HASHES - 1)] {
+            let named = plain.map(|at| history.name(at));
+            assert!(named.is_sorted() && named.iter().zip(plain).all(|(named, plain)| *named <= plain));
+            assert_eq!(named.map(|at| History::split(at).0), plain);
+        }
+        for plain in [at(0, 0), at(9, 0x7fff_ffff), at(9, u32::MAX), at(u64::MAX, IS_NAMED)] {
+            assert_eq!(History::split(plain), (plain, None));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The file system as the operator's tools use it.
+//!
+//! Root may run a tool in a directory that another user can write, and that user can put a link in the place of any name at any moment. So
+//! each change goes through the open directory of its file, no link is followed to a file that is written or in the place of `Temp`, and
+//! whatever is new belongs to the owner of its directory.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
+use super::os::OsDisk;
+
+/// The disk of the operating system, with the guards that a tool needs under `sudo`. On Windows it is the same as [`OsDisk`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ToolDisk {
+    /// For the directory of a member that exists. A new file gets the permissions of its directory, so the member can use it.
+    InPlace,
+    /// For a new copy of a state. Only its owner can open a new file.
+    Private,
+}
+
+impl Disk for ToolDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        match mode {
+            OpenMode::Read => OsDisk.open(path, mode),
+            OpenMode::Write => guarded::reopen(path).map(OsDisk::adopt),
+            OpenMode::Create => guarded::create(*self, path).map(OsDisk::adopt),
+        }
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        guarded::rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        guarded::remove(path)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
+        OsDisk.list(directory)
+    }
+
+    fn create_dir(&self, directory: &Path) -> io::Result<()> {
+        guarded::create_dir(*self, directory)
+    }
+
+    fn sync_dir(&self, directory: &Path) -> io::Result<()> {
+        OsDisk.sync_dir(directory)
+    }
+
+    fn free_space(&self, directory: &Path) -> io::Result<u64> {
+        OsDisk.free_space(directory)
+    }
+
+    fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
+        OsDisk::lock_with(directory, |path| match guarded::create(*self, path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => guarded::reopen(path),
+            created => created,
+        })
+    }
+}
+
+#[cfg(unix)]
+mod guarded {
+    use std::ffi::OsStr;
+    use std::fs::{File, Permissions};
+    use std::io;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+    use std::path::Path;
+
+    use rustix::fs::{self, AtFlags, Mode, OFlags};
+
+    use super::{Disk as _, OsDisk, ToolDisk};
+    use crate::directory::parent;
+    use crate::format::TEMP_DIRECTORY;
+
+    /// Linux can use a directory that it may not list.
+    #[cfg(target_os = "linux")]
+    const SEARCH: OFlags = OFlags::PATH;
+    #[cfg(not(target_os = "linux"))]
+    const SEARCH: OFlags = OFlags::RDONLY;
+
+    /// The system reports a link that it has not followed as a loop, or as no directory.
+    fn explain(path: &Path, error: rustix::io::Errno) -> io::Error {
+        if path.is_symlink() && error != rustix::io::Errno::EXIST {
+            return io::Error::other(format!(
+                "{} is a symbolic link, which the tool does not follow",
+                path.display()
+            ));
+        }
+        error.into()
+    }
+
+    fn open_directory(path: &Path) -> io::Result<File> {
+        let mut flags = SEARCH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        if !path.ends_with(TEMP_DIRECTORY) {
+            return Ok(fs::open(path, flags, Mode::empty())?.into());
+        }
+        // Whoever opens a member directory deletes the files in this one.
+        flags |= OFlags::NOFOLLOW;
+        fs::open(path, flags, Mode::empty()).map(File::from).map_err(|error| explain(path, error))
+    }
+
+    /// The open directory of a path, and its name in there.
+    fn find(path: &Path) -> io::Result<(File, &OsStr)> {
+        Ok((open_directory(parent(path))?, path.file_name().ok_or(io::ErrorKind::InvalidInput)?))
+    }
+
+    fn open_in((directory, name): &(File, &OsStr), path: &Path, flags: OFlags) -> io::Result<File> {
+        let opened =
+            fs::openat(directory, *name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+        opened.map(File::from).map_err(|error| explain(path, error))
+    }
+
+    /// Gives something new the owner of its directory, and those of its permissions that `inherited` names.
+    fn give_away(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
+        let above = directory.metadata()?;
+        // Only root may give a file away. Another user needs at most the group.
+        let _ = fchown(new, Some(above.uid()), Some(above.gid()))
+            .or_else(|_| fchown(new, None, Some(above.gid())));
+        if disk == ToolDisk::InPlace {
+            // Some file systems have no permissions.
+            let _ = new.set_permissions(Permissions::from_mode(above.mode() & inherited));
+        }
+        Ok(())
+    }
+
+    pub(super) fn reopen(path: &Path) -> io::Result<File> {
+        open_in(&find(path)?, path, OFlags::RDWR)
+    }
+
+    pub(super) fn create(disk: ToolDisk, path: &Path) -> io::Result<File> {
+        let place = find(path)?;
+        let file = open_in(&place, path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        give_away(disk, &file, &place.0, 0o664).map(|()| file)
+    }
+
+    pub(super) fn create_dir(disk: ToolDisk, path: &Path) -> io::Result<()> {
+        let is_made = |(directory, name): &(File, &OsStr)| {
+            fs::mkdirat(directory, *name, Mode::from_raw_mode(0o777)).is_ok()
+        };
+        match find(path).ok().filter(is_made) {
+            Some(place) => {
+                give_away(disk, &open_in(&place, path, OFlags::RDONLY | OFlags::DIRECTORY)?, &place.0, 0o2775)
+            }
+            None if path.ends_with(TEMP_DIRECTORY) && path.symlink_metadata().is_ok() => {
+                open_directory(path).map(drop)
+            }
+            // It exists already, or this gives the reason.
+            None => OsDisk.create_dir(path),
+        }
+    }
+
+    pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+        let (from, to) = (find(from)?, find(to)?);
+        Ok(fs::renameat(from.0, from.1, to.0, to.1)?)
+    }
+
+    pub(super) fn remove(path: &Path) -> io::Result<()> {
+        let (directory, name) = find(path)?;
+        Ok(fs::unlinkat(directory, name, AtFlags::empty())?)
+    }
+}
+
+#[cfg(not(unix))]
+mod guarded {
+    use std::fs::File;
+    use std::io;
+    use std::path::Path;
+
+    use super::{Disk as _, OsDisk, ToolDisk};
+    use crate::format::TEMP_DIRECTORY;
+    pub(super) use crate::sys::{remove, rename};
+
+    pub(super) fn reopen(path: &Path) -> io::Result<File> {
+        File::options().read(true).write(true).open(path)
+    }
+
+    pub(super) fn create(_: ToolDisk, path: &Path) -> io::Result<File> {
+        File::options().read(true).write(true).create_new(true).open(path)
+    }
+
+    pub(super) fn create_dir(_: ToolDisk, path: &Path) -> io::Result<()> {
+        if path.ends_with(TEMP_DIRECTORY) && path.is_symlink() {
+            return Err(io::Error::other("it is a symbolic link"));
+        }
+        OsDisk.create_dir(path)
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+
+    use super::*;
+    use crate::Directory;
+    use crate::format::{DEFUNCT_FILE, LOCK_FILE, OWNER_FILE, TEMP_DIRECTORY};
+
+    #[test]
+    fn what_a_tool_creates_belongs_to_the_member() {
+        let place = tempfile::tempdir().unwrap();
+        // Only root can give the directory away. For another user the owner is the same in any case.
+        let _ = chown(place.path(), Some(4711), Some(4712));
+        fs::set_permissions(place.path(), fs::Permissions::from_mode(0o770)).unwrap();
+        Directory::open(Arc::new(ToolDisk::InPlace), place.path()).unwrap().write_defunct(3).unwrap();
+        let above = place.path().metadata().unwrap();
+        for (name, mode) in
+            [(LOCK_FILE, 0o660), (OWNER_FILE, 0o660), (DEFUNCT_FILE, 0o660), (TEMP_DIRECTORY, 0o770)]
+        {
+            let made = place.path().join(name).metadata().unwrap();
+            assert_eq!(
+                (made.uid(), made.gid(), made.mode() & 0o777),
+                (above.uid(), above.gid(), mode),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_link_leads_a_change_elsewhere() {
+        let [own, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, other, disk) = (own.path(), elsewhere.path().join("other"), ToolDisk::InPlace);
+        fs::write(&other, "kept").unwrap();
+        symlink(&other, own.join(OWNER_FILE)).unwrap();
+        symlink(elsewhere.path(), own.join(TEMP_DIRECTORY)).unwrap();
+        let refusal = Directory::open(Arc::new(disk), own).unwrap_err().to_string();
+        assert!(refusal.contains("Temp is a symbolic link"), "{refusal}");
+        // The link may appear after that check.
+        let through_link = own.join(TEMP_DIRECTORY).join("other");
+        assert!(
+            disk.remove(&through_link).is_err() && disk.rename(&through_link, &own.join("stolen")).is_err()
+        );
+        assert!(disk.open(&through_link, OpenMode::Write).is_err());
+        assert!(disk.open(&own.join(TEMP_DIRECTORY).join("new"), OpenMode::Create).is_err());
+        fs::rename(own.join(OWNER_FILE), own.join(LOCK_FILE)).unwrap();
+        assert!(disk.lock(own).is_err());
+        assert_eq!(
+            (fs::read(&other).unwrap(), elsewhere.path().read_dir().unwrap().count()),
+            (b"kept".to_vec(), 1)
+        );
+    }
+}

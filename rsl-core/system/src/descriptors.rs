@@ -1,0 +1,105 @@
+//! The descriptors of the library among those of the service: a child of `fork` must not keep them, and none may take the place of a
+//! standard stream.
+
+#[cfg(unix)]
+pub use unix::{NotInherited, fill_standard_streams, for_each_not_inherited, placeholder};
+
+#[cfg(unix)]
+mod unix {
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::{AsRawFd, IntoRawFd as _, RawFd};
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    /// One bit for each descriptor, up to Linux's usual limit. A child of `fork` may neither lock nor allocate.
+    static NOT_INHERITED: [AtomicU64; 1 << 14] = [const { AtomicU64::new(0) }; 1 << 14];
+
+    /// While this exists, [`for_each_not_inherited`] names a descriptor. It must be dropped before the descriptor is closed.
+    ///
+    /// A child that kept a lock or a listener would prevent the restart of its dead parent, and one that kept a connection would hide
+    /// that death from the peer.
+    #[derive(Debug)]
+    pub struct NotInherited(usize);
+
+    impl NotInherited {
+        /// Notes a descriptor.
+        pub fn new(open: &impl AsRawFd) -> NotInherited {
+            let number = usize::try_from(open.as_raw_fd()).unwrap_or(usize::MAX);
+            if let Some(bits) = NOT_INHERITED.get(number / 64) {
+                bits.fetch_or(1 << (number % 64), Ordering::SeqCst);
+            }
+            NotInherited(number)
+        }
+    }
+
+    impl Drop for NotInherited {
+        fn drop(&mut self) {
+            if let Some(bits) = NOT_INHERITED.get(self.0 / 64) {
+                bits.fetch_and(!(1 << (self.0 % 64)), Ordering::SeqCst);
+            }
+        }
+    }
+
+    /// For a child of `fork`: calls `give_up` with each descriptor that it must not keep.
+    pub fn for_each_not_inherited(mut give_up: impl FnMut(RawFd)) {
+        for (first, bits) in (0..).step_by(64).zip(&NOT_INHERITED) {
+            let mut bits = bits.load(Ordering::SeqCst);
+            while bits != 0 {
+                give_up(first + bits.trailing_zeros().cast_signed());
+                bits &= bits - 1;
+            }
+        }
+    }
+
+    /// A descriptor that cannot be written. A `chroot` may have no `/dev`.
+    pub fn placeholder() -> io::Result<File> {
+        File::open("/dev/null").or_else(|_| File::open("/"))
+    }
+
+    /// Occupies the standard streams that the process has closed. Otherwise a log file could get such a number, and whatever the process
+    /// prints would damage it.
+    pub fn fill_standard_streams() {
+        while let Some(stream) = placeholder().ok().filter(|file| file.as_raw_fd() <= 2) {
+            // It stays open for good.
+            let _ = stream.into_raw_fd();
+        }
+    }
+}
+
+/// Windows has no `fork`.
+#[cfg(not(unix))]
+#[derive(Debug)]
+pub struct NotInherited;
+
+#[cfg(not(unix))]
+impl NotInherited {
+    /// Does nothing.
+    pub const fn new<T>(_: &T) -> NotInherited {
+        NotInherited
+    }
+}
+
+/// Windows does not give the handle of a closed stream to whatever prints.
+#[cfg(not(unix))]
+pub const fn fill_standard_streams() {}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::os::fd::AsRawFd as _;
+
+    use super::*;
+
+    #[test]
+    fn a_descriptor_is_named_while_it_is_noted() {
+        let files: Vec<_> = (0..70).map(|_| placeholder().unwrap()).collect();
+        let named = || {
+            let mut named = Vec::new();
+            for_each_not_inherited(|number| named.push(number));
+            named
+        };
+        let noted = [NotInherited::new(&files[0]), NotInherited::new(&files[69])];
+        assert_eq!(named(), [files[0].as_raw_fd(), files[69].as_raw_fd()]);
+        drop(noted);
+        assert_eq!(named(), []);
+    }
+}
