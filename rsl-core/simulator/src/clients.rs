@@ -78,6 +78,9 @@ impl World<'_> {
         let stray = !self.is_healed() && self.rng.chance(20);
         let target = if stray { self.end(node) } else { (!open.is_empty()).then(|| self.rng.pick(&open)) };
         let Some(end) = target else { return Ok(()) };
+        if count > 1 && count.is_multiple_of(3) && !self.plan.node.skips_batching {
+            return self.submit_many(end, count);
+        }
         for _ in 0..count {
             let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
             let Some(request) = self.request(end, Way::MaybeOnce)? else { break };
@@ -176,6 +179,31 @@ impl World<'_> {
         }
         self.checker.issued(end.node, token);
         true
+    }
+
+    /// Submits requests as `write_many` does: the replica accepts all of them or none.
+    fn submit_many(&mut self, end: End, count: u64) -> Check {
+        let mut requests = Vec::new();
+        for _ in 0..count {
+            let Some(request) = self.request(end, Way::Plain)? else { break };
+            requests.push((request, Cookie(self.requests)));
+        }
+        let tokens: Vec<u64> = requests.iter().map(|(_, cookie)| cookie.0).collect();
+        let Some(process) = self.process(end) else { return Ok(()) };
+        if process.state.admission.submit_all(requests).is_ok() {
+            if process.state.admission.is_due() {
+                self.wake_soon(end);
+            }
+            tokens.into_iter().for_each(|token| self.checker.issued(end.node, token));
+        }
+        Ok(())
+    }
+
+    /// Asks a primary to step down, after the requests that it has accepted.
+    pub(super) fn relinquish(&mut self, end: End) {
+        if self.process(end).is_some_and(|process| process.state.admission.relinquish()) {
+            self.wake_soon(end);
+        }
     }
 
     /// Submits the newest request to any member, which forwards it to the primary.

@@ -116,7 +116,7 @@ impl World<'_> {
                 for end in self.open() {
                     // A legacy primary that sees a higher ballot while it relinquishes never works again [HARD-317].
                     if !self.is_legacy(end.node) {
-                        self.command(end, Command::RelinquishPrimary);
+                        self.relinquish(end);
                     }
                 }
             }

@@ -76,6 +76,7 @@ impl Executor<'_> {
                     let mut into = BufWriter::with_capacity(64 << 10, into);
                     match snapshot.take().map(|snapshot| snapshot(&mut into).and_then(|()| into.flush())) {
                         Some(Ok(())) => SaveAnswer::Saved,
+                        _ if self.is_ending() => SaveAnswer::Refused,
                         failed => {
                             tracing::warn!(error = ?failed.and_then(Result::err), "the snapshot was not written");
                             SaveAnswer::Failed
@@ -115,6 +116,11 @@ impl Executor<'_> {
         Err(Saved::Failed)
     }
 
+    /// Whether the replica ends. A save that is cut short then counts as refused, because it deserves no alert.
+    fn is_ending(&self) -> bool {
+        self.state.service.is_abandoned() || !self.state.order.lock().has_loop()
+    }
+
     fn proof(&self) -> Option<Proof> {
         let _lock = self.state.callbacks.shared();
         self.host.proof().filter(|_| !self.is_state_ahead())
@@ -123,18 +129,28 @@ impl Executor<'_> {
     /// Returns the draft unless it fails its proof [V7-59].
     fn prove(&self, draft: Draft, proof: Option<Proof>, disk: &dyn ExecutionDisk) -> Result<Draft, Saved> {
         let Some((files, proof)) = disk.files().zip(proof) else { return Ok(draft) };
-        files.check(draft, |reader| {
+        let mut is_cut_short = false;
+        let draft = files.check(draft, |reader| {
             let failure =
                 (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
                     .err();
-            // A read error or a shutdown does not count as a failed proof.
-            if failure.is_none() || (!reader.has_failed() && self.state.order.lock().has_loop()) {
+            is_cut_short = failure.is_some() && self.is_ending();
+            if is_cut_short {
+                return Ok(());
+            }
+            // A read error does not count as a failed proof.
+            if failure.is_none() || !reader.has_failed() {
                 self.state.service.failed_save.lock().clone_from(&failure);
             }
             failure.map_or(Ok(()), |why| {
                 Err(io::Error::other(format!("{why}. The older checkpoint and the logs are kept")))
             })
-        })
+        })?;
+        if is_cut_short {
+            files.discard(draft);
+            return Err(Saved::Refused);
+        }
+        Ok(draft)
     }
 
     fn end_save(&self, outcome: SaveOutcome) {
@@ -201,7 +217,10 @@ impl Executor<'_> {
         if self.is_state_ahead() {
             return SaveAnswer::Failed;
         } else if !self.state.stored.is_on() {
-            return self.host.save(into);
+            return match self.host.save(into) {
+                SaveAnswer::Failed if self.state.service.is_abandoned() => SaveAnswer::Refused,
+                answer => answer,
+            };
         }
         match self.sync_store().and_then(|stored| stored.write_pointer(self.state.progress.executed(), into))
         {

@@ -29,7 +29,8 @@ impl Fingerprint {
         Fingerprint { stored, loose: Some((loose >> 32) as u32), names: 0, has_other_forms }
     }
 
-    pub(super) fn of(command: &[u8]) -> Fingerprint {
+    /// The fingerprint of JSON, or else of plain bytes.
+    pub fn of(command: &[u8]) -> Fingerprint {
         let stored = fingerprint(command);
         // The codec of an option puts this byte before its value, and the stored hash then depends on all order.
         let json = command.strip_prefix(&[1]).unwrap_or(command);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::account::Loss;
 use crate::app::SAVE;
 use crate::checker::Violation;
-use crate::disk::Crash;
+use crate::disk::{Crash, SimDisk};
 use crate::plan::{Step, member, member_set, node};
 use crate::soundness::{Standing, nodes_of};
 use crate::world::{Check, Event, World};
@@ -15,6 +15,11 @@ use crate::written::Written;
 use rsl_core_protocol::format::IDENTITY_FILE;
 use rsl_core_protocol::types::{Decree, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
+
+/// Before its first checkpoint a directory does not name its members.
+fn names_its_members(disk: &SimDisk) -> bool {
+    disk.paths().iter().any(|path| path.extension().is_some_and(|kind| kind == "codex"))
+}
 
 impl World<'_> {
     pub(crate) fn take_step(&mut self, step: &Step) -> Check {
@@ -81,11 +86,18 @@ impl World<'_> {
                 return Ok(is_usable && self.put_snapshot_back(number));
             }
             Step::RestoreAll { first } => return Ok(self.restore_all(first)),
-            Step::Wipe { host, .. } | Step::DamageIdentity { host, .. } if !self.nodes[host].is_used => {
+            Step::Wipe { host, .. }
+            | Step::DamageIdentity { host, .. }
+            | Step::CopyDirectory { host, .. }
+            | Step::Clean(host)
+                if !self.nodes[host].is_used =>
+            {
                 return Ok(false);
             }
             Step::Wipe { host, is_listed } => self.wipe_machine(host, is_listed),
             Step::DamageIdentity { host, is_listed } => return Ok(self.damage_identity(host, is_listed)),
+            Step::CopyDirectory { host, of } => return Ok(self.copy_directory(host, of)),
+            Step::Clean(host) => self.clean_directory(host),
             Step::Burst { host, count } => self.submit_burst(host, count)?,
             Step::SecondSet { size, has_same_ids, ref victims } => {
                 return Ok(self.found_second_set(size, has_same_ids, victims));
@@ -245,6 +257,29 @@ impl World<'_> {
         self.nodes[host].list = (is_listed || self.is_contested(host)).then(|| self.plan.members());
     }
 
+    /// Stops a machine and gives it a copy of a sound directory, whose identity file names the other member.
+    fn copy_directory(&mut self, host: usize, of: usize) -> bool {
+        let source = &self.nodes[of];
+        if host == of || source.seen.loss.is_some() || source.has_damaged_directory() {
+            return false;
+        }
+        let (disk, store, has_lost_store) =
+            (source.disk.image(), source.store.duplicate(), source.has_lost_store);
+        self.wipe_machine(host, !names_its_members(&disk));
+        let known = &mut self.nodes[host];
+        (known.disk, known.store, known.has_lost_store) = (disk, store, has_lost_store);
+        known.seen.loss = Some((Loss::Identity, self.now));
+        true
+    }
+
+    fn clean_directory(&mut self, host: usize) {
+        self.stop_machine(host);
+        let (disk, was_damaged) = (self.nodes[host].disk.clone(), self.nodes[host].has_damaged_directory());
+        disk.delete_history();
+        self.wipe_machine(host, true);
+        (self.nodes[host].disk, self.nodes[host].seen.is_damaged) = (disk, was_damaged);
+    }
+
     fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
         self.stop_machine(host);
         let (is_contested, known) = (self.is_contested(host), &mut self.nodes[host]);
@@ -254,9 +289,7 @@ impl World<'_> {
         let Some(mut bytes) = known.disk.get(&path).filter(|bytes| !bytes.is_empty()) else { return false };
         bytes.iter_mut().for_each(|byte| *byte ^= 0x55);
         known.disk.put(&path, &bytes);
-        // Before its first checkpoint a directory does not name its members.
-        let needs_list =
-            !known.disk.paths().iter().any(|path| path.extension().is_some_and(|kind| kind == "codex"));
+        let needs_list = !names_its_members(&known.disk);
         known.list = known.list.take().filter(|_| is_listed || needs_list || is_contested);
         (known.standing, known.has_suffered, known.written) = (Standing::Lost, true, Written::default());
         self.counts.harmed += 1;

@@ -74,6 +74,16 @@ impl SimDisk {
         newest
     }
 
+    /// Deletes all logs and checkpoints.
+    pub(crate) fn delete_history(&self) {
+        self.settle();
+        let state = &mut *self.state();
+        state
+            .names
+            .retain(|path, _| !matches!(file_name(path), Some(FileName::Log(_) | FileName::Checkpoint(_))));
+        state.durable_names = state.names.clone();
+    }
+
     /// Deletes the files in `Temp`, as a clean-up job would, and resets the times of logs and checkpoints, as a plain copy would.
     pub(crate) fn clean(&self, now: Duration) {
         let history = self.paths().into_iter().filter(|path| file_name(path).is_some());

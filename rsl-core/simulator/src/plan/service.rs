@@ -36,6 +36,7 @@ pub(crate) struct Service {
     pub(crate) digest_change: Option<DigestChange>,
     /// Whether the objects of the service's factory may share data. That decides where a checkpoint is proved.
     pub(crate) objects: Objects,
+    pub(crate) stream_memory: usize,
     /// The node whose clock is wrong at times.
     pub(crate) bad_clock: Option<usize>,
     pub(crate) incident: Option<Incident>,
@@ -143,6 +144,7 @@ impl Plan {
         service.digest_change =
             dice.chance(300).then(|| dice.pick(&[DigestChange::OfService, DigestChange::OfHelper]));
         service.objects = dice.pick(&[Objects::MayShare, Objects::Separate]);
+        service.stream_memory = Rng::new(self.seed, 75).pick(&[0, 3_000, 1 << 20]);
         // A change of the members may leave a sole voter, whose wrong clock or build would be a majority.
         let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
         if service.incident.is_none() && !self.models.contains(&true) && (has_release || dice.chance(500)) {
@@ -150,6 +152,9 @@ impl Plan {
             let in_memory =
                 [Flaw::Nothing, Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays];
             let mut flaw = if service.stores_state { Flaw::Nothing } else { dice.pick(&in_memory) };
+            if flaw == Flaw::SavesWhatNobodyLoads && Rng::new(self.seed, 76).chance(500) {
+                flaw = Flaw::FailsToSave;
+            }
             if self.initial > 1 && dice.chance(if service.stores_state { 600 } else { 300 }) {
                 flaw = Flaw::AppliesAtSeveral;
                 // The healing waits for the operator, who needs a set that can serve.
@@ -161,7 +166,7 @@ impl Plan {
             service.incident = Some(Incident::BadRelease(flaw));
             if flaw != Flaw::Nothing {
                 // Only a digest shows a spoiled state.
-                service.has_digest |= flaw != Flaw::SavesWhatNobodyLoads;
+                service.has_digest |= !matches!(flaw, Flaw::SavesWhatNobodyLoads | Flaw::FailsToSave);
                 service.digest_change = None;
             }
             // No `Replicated` asks for a checkpoint during a replay.

@@ -89,6 +89,13 @@ pub(crate) enum Step {
         host: usize,
         is_listed: bool,
     },
+    /// A machine gets a copy of the directory of another member, as when the wrong volume is mounted.
+    CopyDirectory {
+        host: usize,
+        of: usize,
+    },
+    /// A script deletes the logs and checkpoints of a stopped machine, and leaves the small files.
+    Clean(usize),
     /// A second set begins in a network of its own. Its first members have the addresses of the `victims`.
     SecondSet {
         size: usize,

@@ -2,7 +2,9 @@
 
 use std::io::{self, Read, Write};
 
-use rsl_core_node::replicated::{self, Application, Batch, Notes, Position, Snapshot, Time, Traits};
+use rsl_core_node::replicated::{
+    self, Application, Batch, Fingerprint, Notes, Position, Snapshot, Time, Traits,
+};
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::checksum;
 
@@ -59,6 +61,8 @@ impl Data {
         into.write_all(&build.version.to_le_bytes())?;
         if build.has(Flaw::SavesWhatNobodyLoads) {
             return Ok(());
+        } else if build.has(Flaw::FailsToSave) {
+            return Err(io::Error::other("this build cannot save"));
         }
         self.app.save(into)
     }
@@ -116,8 +120,15 @@ impl Model {
 impl Application for Model {
     type Answer = Vec<u8>;
 
-    fn fingerprint(command: &[u8]) -> rsl_core_node::replicated::Fingerprint {
-        super::audit::fingerprint(command).into()
+    /// The fingerprint of a JSON command whose members come in either order.
+    fn fingerprint(command: &[u8]) -> Fingerprint {
+        let class = super::audit::fingerprint(command) + 1;
+        let json = if command.len().is_multiple_of(2) {
+            format!(r#"{{"classes":[{class}],"name":"a \"b\""}}"#)
+        } else {
+            format!(r#"{{"name":"a \"b\"","classes":[{class}]}}"#)
+        };
+        Fingerprint::of(json.as_bytes())
     }
 
     fn traits(&mut self) -> Traits {
@@ -150,6 +161,10 @@ impl Application for Model {
         self.version = batch.version();
         let notes = batch.run(|command, at| {
             if command.starts_with(POISON) && self.build.fails_at_poison {
+                if checksum(command).is_multiple_of(2) {
+                    // A panic without the hook, which would print it.
+                    std::panic::resume_unwind(Box::new("poison"));
+                }
                 return Err(io::Error::other("poison"));
             }
             let mut answer = data.execute(command, at, self.is_timed);

@@ -34,12 +34,14 @@ impl Mended {
     }
 }
 
-/// What a new build gets wrong. All flaws but `Nothing` and `SavesWhatNobodyLoads` spoil the state, which only the digest shows.
+/// What a new build gets wrong. All flaws but `Nothing`, `SavesWhatNobodyLoads` and `FailsToSave` spoil the state, which only the digest
+/// shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     Nothing,
     Saves,
     SavesWhatNobodyLoads,
+    FailsToSave,
     Loads,
     /// The build misinterprets the commands from before its release.
     Replays,
@@ -64,6 +66,7 @@ pub(crate) struct Build {
     pub(crate) flaw: Option<(Flaw, Decree)>,
     pub(crate) digest_change: Option<DigestChange>,
     pub(crate) objects: Objects,
+    pub(crate) stream_memory: usize,
     pub(crate) version: u32,
     pub(crate) has_digest: bool,
     pub(crate) fails_at_poison: bool,
@@ -73,8 +76,15 @@ pub(crate) struct Build {
 
 impl Build {
     pub(crate) fn first(plan: &Plan, mended: &Mended) -> Build {
-        let Service { has_digest, digest_change, objects, .. } = plan.service;
-        Build { has_digest, digest_change, objects, mended: mended.clone(), ..Build::default() }
+        let Service { has_digest, digest_change, objects, stream_memory, .. } = plan.service;
+        Build {
+            has_digest,
+            digest_change,
+            objects,
+            stream_memory,
+            mended: mended.clone(),
+            ..Build::default()
+        }
     }
 
     pub(crate) fn newest(plan: &Plan) -> Build {

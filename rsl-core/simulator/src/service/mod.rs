@@ -5,6 +5,7 @@ mod audit;
 mod build;
 mod population;
 mod store;
+mod subscriber;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use application::{Data, Model};
 pub(crate) use build::{Build, DigestChange, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
 pub(crate) use population::{Population, Submission, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
+use subscriber::Subscriber;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -98,6 +100,7 @@ impl Host for Member<'_> {
 pub(crate) struct Service {
     core: Core<Model>,
     timer: Mutex<AlarmTimer>,
+    subscriber: Mutex<Subscriber>,
     shared: Arc<ServiceState>,
 }
 
@@ -109,7 +112,7 @@ impl fmt::Debug for Service {
 
 impl Service {
     pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool, build: &Build) -> Service {
-        let (build, objects) = (build.clone(), build.objects);
+        let (build, objects, stream_memory) = (build.clone(), build.objects, build.stream_memory);
         let create: Create<Model> = Box::new(move || Model {
             data: Data::default(),
             store: None,
@@ -118,17 +121,18 @@ impl Service {
             build: build.clone(),
             version: 0,
         });
-        Service {
-            core: Core::new(create(), Some(create), 0).with_objects(objects),
-            timer: Mutex::default(),
-            shared: Arc::default(),
-        }
+        Service::new(Core::new(create(), Some(create), stream_memory).with_objects(objects))
     }
 
     pub(crate) fn on_disk(store: &Store, build: &Build) -> Service {
-        let (data, store, build) = (store.data(), Some(store.clone()), build.clone());
-        let model = Model { data, store, has_snapshots: true, is_timed: true, build, version: 0 };
-        Service { core: Core::new(model, None, 0), timer: Mutex::default(), shared: Arc::default() }
+        let (data, store) = (store.data(), Some(store.clone()));
+        let model =
+            Model { data, store, has_snapshots: true, is_timed: true, build: build.clone(), version: 0 };
+        Service::new(Core::new(model, None, build.stream_memory))
+    }
+
+    fn new(core: Core<Model>) -> Service {
+        Service { core, timer: Mutex::default(), subscriber: Mutex::default(), shared: Arc::default() }
     }
 
     /// Attaches the service to the state that it shares with its node.
@@ -146,7 +150,10 @@ impl Service {
         set: Option<SetId>,
         now: Instant,
     ) -> io::Result<()> {
-        self.core.load(saved, 0, &self.member(set, now))
+        self.core.load(saved, 0, &self.member(set, now))?;
+        let state = self.core.state();
+        *lock(&self.subscriber) = Subscriber::at(state.next_position(), &state.application().data.app);
+        Ok(())
     }
 
     pub(crate) fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
@@ -162,6 +169,9 @@ impl Service {
         };
         let state = self.core.state();
         let data = &state.application().data;
+        if error.is_none() {
+            lock(&self.subscriber).read(self.core.recent(), state.next_position(), &data.app);
+        }
         Executed {
             error,
             due_digest,

@@ -321,10 +321,11 @@ impl Author {
 
     fn lose(&mut self, host: usize) {
         let is_listed = self.rng.chance(600);
-        let step = if self.rng.chance(650) {
-            Step::Wipe { host, is_listed }
-        } else {
-            Step::DamageIdentity { host, is_listed }
+        let step = match self.rng.below(10) {
+            0..4 => Step::Wipe { host, is_listed },
+            4..6 => Step::DamageIdentity { host, is_listed },
+            6..8 => Step::CopyDirectory { host, of: self.founder() },
+            _ => Step::Clean(host),
         };
         self.then(0, 2, step);
     }
