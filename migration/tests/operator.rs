@@ -339,7 +339,7 @@ fn a_restore_is_private_and_stays_below_its_directory() {
 }
 
 #[test]
-fn all_that_a_restore_makes_belongs_to_the_owner_of_its_directory() {
+fn all_that_a_restore_or_a_recovery_makes_belongs_to_the_owner_of_its_directory() {
     let base = tempfile::tempdir().unwrap();
     let [into, linked] = ["into", "into/linked"].map(|name| base.path().join(name));
     for directory in [&into, &linked] {
@@ -359,6 +359,12 @@ fn all_that_a_restore_makes_belongs_to_the_owner_of_its_directory() {
             assert_eq!(owner(&path), owner(&into), "{path:?}");
             assert!(path.is_dir() || mode(&path) == 0o600, "{path:?}");
         }
+    }
+    let recovered = into.join("recovered");
+    rsl(&["recover", text(&into.join("1")), "--members", "5@localhost:4000", "--into", text(&recovered)])
+        .unwrap();
+    for path in recovered.join("5").read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+        assert_eq!([owner(&path), owner(&recovered.join("5"))], [owner(&into); 2], "{path:?}");
     }
 }
 

@@ -91,8 +91,8 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
         Ok(()) => RSL_OK,
         Err(fail) => {
             let code = fail.code;
-            // A failed start may have this code, and its reason is nowhere else.
-            if code < 0 || code == RSL_INVALID_PARAMETER {
+            // A failed start and a stale read have these codes, and their reasons are nowhere else.
+            if code < 0 || code == RSL_INVALID_PARAMETER || code == crate::RSL_FAST_READ_STALE {
                 remember(fail);
             }
             code

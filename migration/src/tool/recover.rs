@@ -173,10 +173,13 @@ fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
 fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
     create_directories(&*disk, into)?;
-    let stage = tempfile::Builder::new().prefix("recover-").tempdir_in(into)?;
+    let stage = into.join(format!("recover-{:x}", u128::from_le_bytes(random()?)));
+    disk.create_dir(&stage)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (set, directories) =
-        NewSet { nodes, into, stage: stage.path(), now }.make(&disk, from, &mut random)?;
+    let made = NewSet { nodes, into, stage: &stage, now }.make(&disk, from, &mut random);
+    // What is left of the stage does no harm.
+    let _ = fs::remove_dir_all(&stage);
+    let (set, directories) = made?;
     for directory in directories {
         make_private(&directory);
         output::print_line(format_args!("done     {}", directory.display()));

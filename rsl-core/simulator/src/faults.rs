@@ -92,6 +92,7 @@ impl World<'_> {
             Fault::FullDisk { node, lasts } => {
                 self.nodes[node].disk.set_full(true);
                 self.nodes[node].conditions.full_disk = now + lasts;
+                self.nodes[node].has_lost_way_back |= self.release.has_reached(node);
                 self.after(lasts, Event::Lifted(node));
             }
             Fault::SlowExecution { node, lasts } => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rsl_core_node::Order;
 use rsl_core_node::replicated::Basis;
-use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::types::{Decree, Instant};
 
 use super::checker::Violation;
 use super::disk::Crash;
@@ -23,6 +23,7 @@ const REPORT_DELAY: u64 = 20;
 pub(super) struct Release {
     /// The member that the operator has chosen, for as long as the tool runs.
     chosen: Option<usize>,
+    check_ends_at: Instant,
     /// The last decree that was proposed when the last member was rolled back.
     rolled_back_at: Decree,
     /// For each primary and each voter with an older build and a sound state: the last proposed decree when the primary began to hear it.
@@ -82,6 +83,7 @@ impl World<'_> {
             let build = &mut self.nodes[node].build;
             (build.flaw, build.version) = (Some((flaw, self.course.proposed)), self.course.sound_version + 1);
             self.release.upgraded.insert(node);
+            self.nodes[node].has_lost_way_back |= self.nodes[node].conditions.full_disk > self.now;
             self.restart_for_release(node);
         }
         if is_over && flaw == Flaw::AppliesAtSeveral {
@@ -122,9 +124,11 @@ impl World<'_> {
             report.and_then(|report| report.reproduced) > Some(self.release.rolled_back_at)
         };
         if !self.are_all_working() || !self.members().flatten().all(is_confirmed) {
-            // This is `rsl check`.
-            if let Some(primary) = self.open().pop().filter(|_| self.rng.chance(100)) {
+            // This is `rsl check`, which waits for its digests.
+            let is_due = self.now >= self.release.check_ends_at;
+            if let Some(primary) = self.open().pop().filter(|_| is_due && self.rng.chance(100)) {
                 self.order(primary.node, Order::Check);
+                self.release.check_ends_at = self.now + self.plan.durations.digest * 2;
             }
             return Ok(false);
         }

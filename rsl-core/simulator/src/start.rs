@@ -44,7 +44,7 @@ pub(super) enum NoStart {
     Refused(String),
     /// The store does not fit a directory that has lost data. The operator empties the store, as the message says.
     Store,
-    /// A fault of the disk has left only checkpoints of a newer build.
+    /// A damaged or full disk has left only checkpoints of a newer build.
     NoWayBack,
     /// The member has lost its store, and has nobody to copy a state from.
     NoSource,
@@ -177,6 +177,7 @@ impl Start<'_> {
         engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
         engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
         engine.saves_in_turn = is_new.unwrap_or(plan.service.saves_in_turn);
+        engine.spaces_checkpoints = is_new.unwrap_or(plan.service.spaces_checkpoints);
         engine.waits_for_all_founders = plan.node.waits_for_all_founders;
         engine.limits = plan.node.limits;
         engine.read_lease = plan.service.lease;

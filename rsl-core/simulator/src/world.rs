@@ -83,7 +83,7 @@ pub(super) struct Node {
     pub(super) durable_log: Option<rsl_core_protocol::types::Decree>,
     /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
-    /// It has suffered after a newer build had run on it, so it may lack the files that were kept for the earlier build.
+    /// It has suffered or has been full after a newer build had run on it, so it may lack the files that were kept for the earlier build.
     pub(super) has_lost_way_back: bool,
     /// The application refused checkpoints at the last start.
     pub(super) has_refused: bool,

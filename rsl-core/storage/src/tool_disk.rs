@@ -64,7 +64,7 @@ impl Disk for ToolDisk {
 #[cfg(unix)]
 mod guarded {
     use std::ffi::OsStr;
-    use std::fs::{File, Permissions};
+    use std::fs::{File, Metadata, Permissions};
     use std::io;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
     use std::path::Path;
@@ -153,8 +153,13 @@ mod guarded {
     }
 
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (find(from)?, find(to)?);
-        Ok(fs::renameat(from.0, from.1, to.0, to.1)?)
+        let (source, target) = (find(from)?, find(to)?);
+        // A file keeps its permissions when it is replaced.
+        if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file) {
+            let new = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)?;
+            let _ = new.set_permissions(Permissions::from_mode(old.mode() & 0o666));
+        }
+        Ok(fs::renameat(source.0, source.1, target.0, target.1)?)
     }
 
     pub(super) fn remove(path: &Path) -> io::Result<()> {
@@ -216,6 +221,20 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_permissions() {
+        let place = tempfile::tempdir().unwrap();
+        fs::set_permissions(place.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let (directory, file) = (
+            Directory::open(Arc::new(ToolDisk::InPlace), place.path()).unwrap(),
+            place.path().join(DEFUNCT_FILE),
+        );
+        directory.write_defunct(3).unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+        directory.write_defunct(4).unwrap();
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
     }
 
     #[test]

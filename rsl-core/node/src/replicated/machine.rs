@@ -13,9 +13,11 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::proof::{Print, WhileRunning, Witness, caught, note_failure, noting_failure, proof};
+use super::proof::{caught, proof};
 use super::request::{Head, Kind};
 use super::rules::TooOld;
+use super::sharing::SharingCheck;
+use super::streams::Saver;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
@@ -67,9 +69,10 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 /// One member's copy of a replicated application. Reads and writes may call it while it executes.
 pub struct Core<A> {
     /// Makes an empty application. `None` for a state on disk, which is loaded in place.
-    create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
+    create: Option<Create<A>>,
     objects: Objects,
-    witness: Mutex<Option<Witness<A>>>,
+    /// `None` if checkpoints get no proof.
+    sharing: Mutex<Option<SharingCheck<A>>>,
     pub(super) traits: Traits,
     /// The highest version of the set that a state here has had.
     version: AtomicU32,
@@ -79,8 +82,7 @@ pub struct Core<A> {
     /// The clients have their own lock, so that submitting a write does not wait for the application.
     clients: RwLock<Clients>,
     recent: Recent,
-    /// The node of the run that has loaded the state, for the failures of `save`.
-    service: Mutex<Arc<ServiceState>>,
+    saver: Mutex<Saver>,
     pub(super) leadership: Leadership,
 }
 
@@ -88,16 +90,16 @@ impl<A: Application> Core<A> {
     /// `create` is `None` for a state on disk. Streams can read the newest decrees, up to `stream_memory` bytes.
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
-            create: create.map(Arc::from),
+            create,
             objects: Objects::default(),
-            witness: Mutex::default(),
+            sharing: Mutex::default(),
             traits: application.traits(),
             version: AtomicU32::new(0),
             digest_at: Mutex::default(),
             state: RwLock::new(State::new(application)),
             clients: RwLock::default(),
             recent: Recent::new(stream_memory),
-            service: Mutex::default(),
+            saver: Mutex::default(),
             leadership: Leadership::default(),
         }
     }
@@ -373,21 +375,16 @@ impl<A: Application> Core<A> {
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
         let (service, version) = (host.service(), self.traits.version);
         service.attach(self.traits);
-        let mut from = from.map(|from| WhileRunning(from, &service));
-        let from = from.as_mut().map(|from| from as &mut dyn Read);
-        // The checkpoints of a state on disk do not depend on its `save`.
-        if !self.is_on_disk() {
-            self.service.lock().clone_from(&service);
-        }
+        *self.saver.lock() = Saver { service: Arc::clone(&service), makes_checkpoints: !self.is_on_disk() };
         // A state in memory is loaded into a new object, so the old state stays readable meanwhile.
         let (clients, mut state) = match &self.create {
             Some(create) => {
-                self.keep_witness(&service);
+                self.prepare_proofs(&service);
                 let mut loaded = State::new(create());
                 let (clients, mut state) = (loaded.load(from, position, version, host)?, self.state.write());
                 let replaced = std::mem::replace(&mut *state, loaded);
-                if let Some(witness) = &mut *self.witness.lock() {
-                    witness.application.get_or_insert(replaced.application);
+                if let Some(sharing) = &mut *self.sharing.lock() {
+                    sharing.replace(replaced.application, &state.application);
                 }
                 (clients, state)
             }
@@ -416,37 +413,37 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// Records what the first object saves, before any other object is made. See `Witness`.
-    fn keep_witness(&self, service: &ServiceState) {
+    /// Records what the first object saves, before any other object is made.
+    fn prepare_proofs(&self, service: &ServiceState) {
         if self.objects == Objects::OneAtATime || !service.checks().proves_checkpoints {
             return;
         }
-        self.witness.lock().get_or_insert_with(|| {
+        self.sharing.lock().get_or_insert_with(|| {
             if !self.traits.has_digest {
                 tracing::warn!(
                     "the state has no digest. With one, the library would notice a `save` or `load` that loses data, and a build that \
                      reads the log differently (see docs/SERVICES.md#what-the-library-checks)"
                 );
             }
-            Witness { application: None, empty: Print::of(&self.state.read().application, usize::MAX) }
+            SharingCheck::new(&self.state.read().application)
         });
     }
 
     /// The proof for a checkpoint of the current state. `None` if the checkpoint cannot be proved [V7-59].
     pub fn proof(&self) -> Option<Proof>
     where
-        A: 'static,
+        A: Send + 'static,
     {
-        let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
-        if self.witness.lock().as_ref()?.has_changed() {
+        let (create, state) = (self.create.as_ref()?, self.state.read());
+        let Some(fresh) = self.sharing.lock().as_mut()?.fresh_object(&state.application, create) else {
             tracing::warn!(
                 see = "docs/SERVICES.md#what-the-library-checks",
                 "this checkpoint gets no proof, because the objects of the state share their data"
             );
             return None;
-        }
+        };
         let digest = self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
-        Some(proof(create, digest, self.objects))
+        Some(proof(fresh, digest, self.objects))
     }
 
     /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that
@@ -471,20 +468,18 @@ impl<A: Application> Core<A> {
     pub fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         let state = self.state.read();
         into.write_all(&self.head(&state)?)?;
-        let service = Arc::clone(&self.service.lock());
-        noting_failure(&service, into, |into| state.application.save(into))
+        let saver = self.saver.lock().clone();
+        saver.save(into, |into| state.application.save(into))
     }
 
     /// The whole state, to be written while execution continues. `None` if the application cannot do that.
     pub fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let state = self.state.read();
-        let service = Arc::clone(&self.service.lock());
-        let snapshot = state.application.snapshot().inspect_err(|error| note_failure(&service, error))?;
+        let saver = self.saver.lock().clone();
+        let snapshot = state.application.snapshot().inspect_err(|error| saver.note(Some(error)))?;
         let Some(snapshot) = snapshot else { return Ok(None) };
         let head = self.head(&state)?;
-        Ok(Some(Box::new(move |into| {
-            into.write_all(&head).and_then(|()| noting_failure(&service, into, snapshot))
-        })))
+        Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| saver.save(into, snapshot)))))
     }
 }
 

@@ -31,7 +31,9 @@ mod proof;
 mod recent;
 mod request;
 mod rules;
+mod sharing;
 mod state;
+mod streams;
 mod submit;
 
 pub use crate::shared::{Basis, DigestRecord, Traits};

@@ -1,15 +1,11 @@
 //! Proves a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the saved state [V7-59].
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-
-use rsl_core_protocol::wire::Checksum;
 
 use super::machine::Ended;
 use super::{Application, load_head};
 use crate::execution::Proof;
-use crate::shared::ServiceState;
 
 /// What is known about the objects that a program makes for its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,111 +25,15 @@ pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
 }
 
-/// Lets a caller that waits for a checkpoint fail with the application's error.
-pub(super) fn note_failure(service: &ServiceState, error: &io::Error) {
-    *service.failed_save.lock() = Some(format!("`save` fails: {error}"));
-}
-
-/// Calls the application's `save`, and [notes](note_failure) its failure unless the stream has caused that.
-pub(super) fn noting_failure(
-    service: &ServiceState,
-    into: &mut dyn Write,
-    save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut into = Watched { into, service, has_failed: false };
-    let saved = save(&mut into);
-    match &saved {
-        Ok(()) => *service.failed_save.lock() = None,
-        Err(error) if !into.has_failed => note_failure(service, error),
-        Err(_) => {}
-    }
-    saved
-}
-
-/// Fails a stream of the application when the replica ends, so that the end does not wait for a whole state.
-fn check_running(service: &ServiceState) -> io::Result<()> {
-    if service.is_abandoned() { Err(io::Error::other("the replica ends")) } else { Ok(()) }
-}
-
-/// The stream of a load.
-pub(super) struct WhileRunning<'a>(pub(super) &'a mut dyn Read, pub(super) &'a ServiceState);
-
-impl Read for WhileRunning<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        check_running(self.1).and_then(|()| self.0.read(into))
-    }
-}
-
-struct Watched<'a> {
-    into: &'a mut dyn Write,
-    service: &'a ServiceState,
-    has_failed: bool,
-}
-
-impl Write for Watched<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        check_running(self.service)
-            .and_then(|()| self.into.write(bytes))
-            .inspect_err(|_| self.has_failed = true)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.into.flush().inspect_err(|_| self.has_failed = true)
-    }
-}
-
-/// The length and the checksum of what an object saves.
-pub(super) struct Print {
-    length: usize,
-    limit: usize,
-    sum: Checksum,
-}
-
-impl Write for Print {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.length += bytes.len();
-        self.sum.update(bytes);
-        if self.length > self.limit { Err(io::Error::other("it is not empty")) } else { Ok(bytes.len()) }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Print {
-    pub(super) fn of(application: &impl Application, limit: usize) -> Print {
-        let mut print = Print { length: 0, limit, sum: Checksum::new() };
-        // An error is ignored: a save that fails does so in the same way each time, so the results stay comparable.
-        let _ = caught(|| application.save(&mut print));
-        print
-    }
-}
-
-/// The first object of a process, which never gets a checkpoint or a command. If it changes anyway, the objects share their state, and
-/// loading one of them would overwrite the others.
-pub(super) struct Witness<A> {
-    /// `None` while the first object is still the live state, before a loaded object has replaced it.
-    pub(super) application: Option<A>,
-    pub(super) empty: Print,
-}
-
-impl<A: Application> Witness<A> {
-    pub(super) fn has_changed(&self) -> bool {
-        let now = self.application.as_ref().map(|first| Print::of(first, self.empty.length));
-        now.is_some_and(|now| (now.length, now.sum.value()) != (self.empty.length, self.empty.sum.value()))
-    }
-}
-
-/// Makes the proof for a state. `expected` is the state's digest, if it has one.
-pub(super) fn proof<A: Application + 'static>(
-    create: Arc<dyn Fn() -> A + Send + Sync>,
+/// Makes the proof for a state, which loads it into the new object `fresh`. `expected` is the state's digest, if it has one.
+pub(super) fn proof<A: Application + Send + 'static>(
+    fresh: io::Result<A>,
     expected: Option<u64>,
     objects: Objects,
 ) -> Proof {
     let run = move |from: &mut dyn Read| {
         let load = || {
-            let (version, mut fresh) = (load_head(from)?.0.version, create());
+            let (version, mut fresh) = (load_head(from)?.0.version, fresh?);
             fresh.load(from)?;
             fresh.loaded(version);
             expected.map(|_| fresh.digest()).transpose()

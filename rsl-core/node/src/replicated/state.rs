@@ -12,6 +12,7 @@ use super::answers::Answers;
 use super::notes::read_position;
 use super::request::Head;
 use super::rules::{TooOld, load_head_as};
+use super::streams::Watched;
 use super::{
     Application, Batch, Clients, Done, Fingerprint, Host, Notebook, Notes, Position, Rules, Time, read_head,
 };
@@ -187,7 +188,10 @@ impl<A: Application> State<A> {
             let loading =
                 notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);
             application.as_store().map_or(Ok(()), |store| store.sync(loading))?;
-            application.load(from)?;
+            let service = host.service();
+            let mut from = Watched::new(from, &service);
+            let loaded = application.load(&mut from);
+            from.finish(loaded)?;
             if let Some(store) = application.as_store() {
                 notebook.rewrite();
                 store.sync(notebook.notes(position, self.time, &self.rules, &clients))?;

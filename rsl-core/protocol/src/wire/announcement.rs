@@ -107,6 +107,8 @@ impl Announcement {
     pub const WISHES: u64 = 32;
     /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
     pub const KEYS: u64 = 64;
+    /// The feature bit of replicas whose `Replicated` knows positions that name their history.
+    pub const NAMED_POSITIONS: u64 = 128;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]

@@ -54,7 +54,9 @@ impl Data {
         self.app.hash.to_le_bytes().to_vec()
     }
 
+    /// Like many applications, this one loses the error of its last write, because it leaves that write to the drop of its buffer.
     fn save(&self, build: &Build, into: &mut dyn Write) -> io::Result<()> {
+        let into = &mut io::BufWriter::new(into);
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
         let is_spoiled = self.is_spoiled || build.has(Flaw::Saves);
         into.write_all(&[u8::from(self.has_strayed) | u8::from(is_spoiled) << 1])?;
@@ -76,7 +78,10 @@ impl Data {
         from.read_exact(&mut marks)?;
         let mut shape = [0; 4];
         from.read_exact(&mut shape)?;
-        let app = App::load(from).ok_or(io::ErrorKind::InvalidData)?;
+        // Like many applications, this one takes an error for the end of the stream.
+        let mut rest = Vec::new();
+        let _ = from.read_to_end(&mut rest);
+        let app = App::load(&mut &rest[..]).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Data {
             app,
             time: Time(time),

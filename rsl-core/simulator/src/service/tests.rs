@@ -130,6 +130,27 @@ fn a_store_can_die_at_each_write_of_a_load() {
     }
 }
 
+/// The model's `load` takes an error for the end of its stream, and its `save` leaves the flush to a `BufWriter`.
+#[test]
+fn a_stream_that_has_failed_fails_the_call_whatever_the_application_returns() {
+    struct Broken;
+    impl Read for Broken {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::TimedOut.into())
+        }
+    }
+    let source = started(Service::on_disk(&Store::default(), &Build::default()));
+    source.execute(&vote(1, vec![command()]), None, START);
+    let (bytes, target) = (saved(&source), started(Service::on_disk(&Store::default(), &Build::default())));
+    assert!(target.load(Some((&mut bytes.chain(Broken), Decree(1))), None, START).is_err());
+    assert!(target.stored_position(START).is_err(), "the store still says that it loads");
+    for service in [source, started(Service::in_memory(true, true, &Build::default()))] {
+        service.shared.abandon();
+        assert!(service.save(&mut Vec::new()).is_err());
+        assert!(service.snapshot().unwrap().unwrap()(&mut Vec::new()).is_err());
+    }
+}
+
 #[test]
 fn a_failed_transaction_releases_no_answer() {
     let store = Store::default();

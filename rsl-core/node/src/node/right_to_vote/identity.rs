@@ -82,7 +82,10 @@ impl IdentityState {
         let mut announcement =
             Announcement::new(random(), file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
-        announcement.features |= Announcement::RECEIPTS | Announcement::WISHES | Announcement::KEYS;
+        announcement.features |= Announcement::RECEIPTS
+            | Announcement::WISHES
+            | Announcement::KEYS
+            | Announcement::NAMED_POSITIONS;
         announcement.max_vote_len =
             u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
         files.set_identity(record.clone());

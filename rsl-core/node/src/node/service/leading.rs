@@ -55,13 +55,13 @@ fn others(cx: &Context<impl Consensus>) -> impl Iterator<Item = MemberId> {
 }
 
 impl Service {
-    /// Publishes whether all members can read idempotency keys. A member that is down counts with its last known release [V7-62].
+    /// Publishes whether all members know idempotency keys and named positions. A member that is down counts with its last known release [V7-62].
     pub(super) fn watch_releases(&self, cx: &Context<impl Consensus>, peers: Peers<'_>) {
         let has_keys = || others(cx).map(|member| peers.has_feature(member, Announcement::KEYS));
         let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
         cx.state.service.knows_keys.store(all_have, Ordering::Release);
         cx.state.service.lacks_keys.store(has_keys().any(|has| has == Some(false)), Ordering::Release);
-        let is_earlier = |member| self.report_of(member).is_some_and(|report| report.state.is_none());
+        let is_earlier = |member| peers.has_feature(member, Announcement::NAMED_POSITIONS) == Some(false);
         cx.state.service.has_earlier_release.store(others(cx).any(is_earlier), Ordering::Relaxed);
     }
 

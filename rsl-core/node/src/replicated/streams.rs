@@ -1,0 +1,86 @@
+//! The streams of an application's `save` and `load`. They fail when the replica ends, so that the end does not wait for a whole state.
+//!
+//! An application may swallow the error of a stream, as a `BufWriter` does when it is dropped. The call has failed all the same.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use crate::shared::ServiceState;
+
+pub(super) struct Watched<'a, T> {
+    stream: T,
+    service: &'a ServiceState,
+    failure: Option<io::Error>,
+}
+
+impl<'a, T> Watched<'a, T> {
+    pub(super) const fn new(stream: T, service: &'a ServiceState) -> Watched<'a, T> {
+        Watched { stream, service, failure: None }
+    }
+
+    fn attempt<R>(&mut self, call: impl FnOnce(&mut T) -> io::Result<R>) -> io::Result<R> {
+        let result = if self.service.is_abandoned() {
+            Err(io::Error::other("the replica ends"))
+        } else {
+            call(&mut self.stream)
+        };
+        if let Err(error) = &result
+            && error.kind() != io::ErrorKind::Interrupted
+        {
+            self.failure.get_or_insert_with(|| io::Error::new(error.kind(), error.to_string()));
+        }
+        result
+    }
+
+    /// The result of the application's call, which has returned `result`.
+    pub(super) fn finish(self, result: io::Result<()>) -> io::Result<()> {
+        result.and(self.failure.map_or(Ok(()), Err))
+    }
+}
+
+impl<T: Read> Read for Watched<'_, T> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.attempt(|stream| stream.read(into))
+    }
+}
+
+impl<T: Write> Write for Watched<'_, T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.attempt(|stream| stream.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.attempt(Write::flush)
+    }
+}
+
+/// What a save needs of the run that has loaded the state.
+#[derive(Clone, Default)]
+pub(super) struct Saver {
+    pub(super) service: Arc<ServiceState>,
+    /// The checkpoints of a state on disk do not depend on its `save`.
+    pub(super) makes_checkpoints: bool,
+}
+
+impl Saver {
+    /// Lets a caller that waits for a checkpoint fail with the application's error.
+    pub(super) fn note(&self, error: Option<&io::Error>) {
+        if self.makes_checkpoints {
+            *self.service.failed_save.lock() = error.map(|error| format!("`save` fails: {error}"));
+        }
+    }
+
+    /// Calls the application's `save`, and [notes](Self::note) its outcome unless the stream has failed.
+    pub(super) fn save(
+        &self,
+        into: &mut dyn Write,
+        save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut into = Watched::new(into, &self.service);
+        let saved = save(&mut into);
+        if into.failure.is_none() {
+            self.note(saved.as_ref().err());
+        }
+        into.finish(saved)
+    }
+}
