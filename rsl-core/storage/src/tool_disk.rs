@@ -154,10 +154,12 @@ mod guarded {
 
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         let (source, target) = (find(from)?, find(to)?);
-        // A file keeps its permissions when it is replaced.
-        if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file) {
-            let new = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)?;
-            let _ = new.set_permissions(Permissions::from_mode(old.mode() & 0o666));
+        // Nobody gains access to a file by its replacement. A second name would show that the new file is not the tool's own.
+        if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file)
+            && let Ok(new) = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)
+            && let Some(own) = new.metadata().ok().filter(|own| own.nlink() == 1)
+        {
+            let _ = new.set_permissions(Permissions::from_mode(own.mode() & (old.mode() | 0o600)));
         }
         Ok(fs::renameat(source.0, source.1, target.0, target.1)?)
     }
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_keeps_its_permissions() {
+    fn a_private_file_stays_private_when_it_is_replaced() {
         let place = tempfile::tempdir().unwrap();
         fs::set_permissions(place.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let (directory, file) = (

@@ -333,6 +333,9 @@ impl<A: Application> Core<A> {
         let service = host.service();
         // A panic is caught, because otherwise the library's own request would crash every member.
         let digest = caught(|| self.state.read().application.digest());
+        if let (Ok(digest), Some(sharing)) = (&digest, &mut *self.sharing.lock()) {
+            sharing.note_digest(*digest);
+        }
         let ended = host.now();
         let took = ended.since(due.since);
         *self.digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
@@ -384,7 +387,7 @@ impl<A: Application> Core<A> {
                 let (clients, mut state) = (loaded.load(from, position, version, host)?, self.state.write());
                 let replaced = std::mem::replace(&mut *state, loaded);
                 if let Some(sharing) = &mut *self.sharing.lock() {
-                    sharing.replace(replaced.application, &state.application);
+                    sharing.take_replaced(replaced.application);
                 }
                 (clients, state)
             }
@@ -435,7 +438,7 @@ impl<A: Application> Core<A> {
         A: Send + 'static,
     {
         let (create, state) = (self.create.as_ref()?, self.state.read());
-        let Some(fresh) = self.sharing.lock().as_mut()?.fresh_object(&state.application, create) else {
+        let Some(fresh) = self.sharing.lock().as_mut()?.fresh_object(create) else {
             tracing::warn!(
                 see = "docs/SERVICES.md#what-the-library-checks",
                 "this checkpoint gets no proof, because the objects of the state share their data"

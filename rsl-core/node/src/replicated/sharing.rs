@@ -48,7 +48,8 @@ impl Content {
 
 pub(super) struct SharingCheck<A> {
     empty: Content,
-    /// An unused object that stays until a state has grown without it. Until then, even a constructor might clear the shared data.
+    /// An unused object that stays until a digest shows that the state has changed without it. Until then, even a constructor might clear
+    /// shared data.
     unused: Option<A>,
     has_first: bool,
 }
@@ -63,27 +64,26 @@ impl<A: Application> SharingCheck<A> {
         Content::of(application, self.empty.length) == self.empty
     }
 
-    /// Takes the object that a load has replaced by `state`.
-    pub(super) fn replace(&mut self, replaced: A, state: &A) {
+    /// Takes the object that a load has replaced.
+    pub(super) fn take_replaced(&mut self, replaced: A) {
         if !std::mem::replace(&mut self.has_first, true) {
             self.unused = Some(replaced);
         }
-        self.has_shared(state);
     }
 
-    /// Whether the unused object has changed. It ends here if only the state has.
-    fn has_shared(&mut self, state: &A) -> bool {
-        let Some(unused) = &self.unused else { return false };
-        let has_changed = !self.is_empty(unused);
-        if !has_changed && !self.is_empty(state) {
+    /// Ends the unused object if the state, which has this digest, has changed without it.
+    pub(super) fn note_digest(&mut self, of_state: u64) {
+        let is_separate = |unused: &A| {
+            self.is_empty(unused) && caught(|| unused.digest()).is_ok_and(|digest| digest != of_state)
+        };
+        if self.unused.as_ref().is_some_and(is_separate) {
             self.unused = None;
         }
-        has_changed
     }
 
-    /// A new object for a proof of `state`, or the failure of the factory. `None` if the objects share their data.
-    pub(super) fn fresh_object(&mut self, state: &A, create: &dyn Fn() -> A) -> Option<io::Result<A>> {
-        if self.has_shared(state) {
+    /// A new object for a proof, or the failure of the factory. `None` if the objects share their data.
+    pub(super) fn fresh_object(&mut self, create: &dyn Fn() -> A) -> Option<io::Result<A>> {
+        if self.unused.as_ref().is_some_and(|unused| !self.is_empty(unused)) {
             return None;
         }
         match caught(|| Ok(create())) {

@@ -134,6 +134,15 @@ async fn only_the_state_outlives_a_checkpoint() {
             assert_eq!(*self.1.lock(), 0, "this would overwrite the state that executes");
             from.read_exact(std::slice::from_mut(&mut self.0))
         }
+
+        fn state_digest(&self) -> Option<&dyn StateDigest> {
+            Some(self)
+        }
+    }
+    impl StateDigest for Partly {
+        fn digest(&self) -> StoreResult<u64> {
+            Ok(self.0.into())
+        }
     }
     let sum = Arc::<Mutex<u8>>::default();
     let shared = Arc::downgrade(&sum);

@@ -307,6 +307,8 @@ async fn one_command_helps_when_all_members_contradict_the_log() {
     let mut set = InMemory::start(3, day(1)).await;
     set.write(0, RARE).await;
     let decree = set.at(0).read_with_decree(|_| ()).await.unwrap().0;
+    // That decree may be the record of the last digest, which no other digest follows without a write.
+    set.write(0, 0).await;
     until(|| {
         (0..3).all(|member| {
             findings(set.at(member)).service.is_some_and(|report| report.reproduced >= Some(decree))
