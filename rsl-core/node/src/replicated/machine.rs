@@ -13,10 +13,9 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::proof::{caught, proof};
+use super::proof::{Print, Witness, caught, proof};
 use super::request::{Head, Kind};
 use super::rules::TooOld;
-use super::sharing::SharingCheck;
 use super::streams::Saver;
 use super::submit::Leadership;
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
@@ -69,10 +68,9 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 /// One member's copy of a replicated application. Reads and writes may call it while it executes.
 pub struct Core<A> {
     /// Makes an empty application. `None` for a state on disk, which is loaded in place.
-    create: Option<Create<A>>,
+    create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
-    /// `None` if checkpoints get no proof.
-    sharing: Mutex<Option<SharingCheck<A>>>,
+    witness: Mutex<Option<Witness<A>>>,
     pub(super) traits: Traits,
     /// The highest version of the set that a state here has had.
     version: AtomicU32,
@@ -90,9 +88,9 @@ impl<A: Application> Core<A> {
     /// `create` is `None` for a state on disk. Streams can read the newest decrees, up to `stream_memory` bytes.
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
-            create,
+            create: create.map(Arc::from),
             objects: Objects::default(),
-            sharing: Mutex::default(),
+            witness: Mutex::default(),
             traits: application.traits(),
             version: AtomicU32::new(0),
             digest_at: Mutex::default(),
@@ -333,9 +331,6 @@ impl<A: Application> Core<A> {
         let service = host.service();
         // A panic is caught, because otherwise the library's own request would crash every member.
         let digest = caught(|| self.state.read().application.digest());
-        if let (Ok(digest), Some(sharing)) = (&digest, &mut *self.sharing.lock()) {
-            sharing.note_digest(*digest);
-        }
         let ended = host.now();
         let took = ended.since(due.since);
         *self.digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
@@ -382,12 +377,12 @@ impl<A: Application> Core<A> {
         // A state in memory is loaded into a new object, so the old state stays readable meanwhile.
         let (clients, mut state) = match &self.create {
             Some(create) => {
-                self.prepare_proofs(&service);
+                self.keep_witness(&service);
                 let mut loaded = State::new(create());
                 let (clients, mut state) = (loaded.load(from, position, version, host)?, self.state.write());
                 let replaced = std::mem::replace(&mut *state, loaded);
-                if let Some(sharing) = &mut *self.sharing.lock() {
-                    sharing.take_replaced(replaced.application);
+                if let Some(witness) = &mut *self.witness.lock() {
+                    witness.application.get_or_insert(replaced.application);
                 }
                 (clients, state)
             }
@@ -416,37 +411,37 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// Records what the first object saves, before any other object is made.
-    fn prepare_proofs(&self, service: &ServiceState) {
+    /// Records what the first object saves, before any other object is made. See `Witness`.
+    fn keep_witness(&self, service: &ServiceState) {
         if self.objects == Objects::OneAtATime || !service.checks().proves_checkpoints {
             return;
         }
-        self.sharing.lock().get_or_insert_with(|| {
+        self.witness.lock().get_or_insert_with(|| {
             if !self.traits.has_digest {
                 tracing::warn!(
                     "the state has no digest. With one, the library would notice a `save` or `load` that loses data, and a build that \
                      reads the log differently (see docs/SERVICES.md#what-the-library-checks)"
                 );
             }
-            SharingCheck::new(&self.state.read().application)
+            Witness { application: None, empty: Print::of(&self.state.read().application, usize::MAX) }
         });
     }
 
     /// The proof for a checkpoint of the current state. `None` if the checkpoint cannot be proved [V7-59].
     pub fn proof(&self) -> Option<Proof>
     where
-        A: Send + 'static,
+        A: 'static,
     {
-        let (create, state) = (self.create.as_ref()?, self.state.read());
-        let Some(fresh) = self.sharing.lock().as_mut()?.fresh_object(create) else {
+        let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
+        if self.witness.lock().as_ref()?.has_changed() {
             tracing::warn!(
                 see = "docs/SERVICES.md#what-the-library-checks",
                 "this checkpoint gets no proof, because the objects of the state share their data"
             );
             return None;
-        };
+        }
         let digest = self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
-        Some(proof(fresh, digest, self.objects))
+        Some(proof(create, digest, self.objects))
     }
 
     /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that

@@ -31,7 +31,6 @@ mod proof;
 mod recent;
 mod request;
 mod rules;
-mod sharing;
 mod state;
 mod streams;
 mod submit;

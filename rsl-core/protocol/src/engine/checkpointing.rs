@@ -280,25 +280,12 @@ impl Checkpointing {
         decree != Decree(1)
     }
 
-    /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint [V7-64].
-    fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
-        let (decree, size) = self.current();
-        cx.settings.spaces_checkpoints
-            && cx.log.len_between(decree.next(), first) < size / 2
-            && decree.next() >= cx.log.renewed_from()
-            && !is_due(self.due_at, cx.now)
-    }
-
     /// When a log file starts after the newest checkpoint, another checkpoint is due: a secondary saves one, a
     /// primary copies one [XFER-29].
     pub(super) fn start_if_due(&mut self, cx: &Context) {
         let Some(first) = cx.log.newest_first_vote() else { return };
         let wanted = self.pending.is_some() || self.copy_at.is_some();
-        if first <= self.current().0.next()
-            || wanted
-            || cx.role == Role::Preparing
-            || self.is_too_early(cx, first)
-        {
+        if first <= self.current().0.next() || wanted || cx.role == Role::Preparing {
             return;
         }
         let at = first.previous();

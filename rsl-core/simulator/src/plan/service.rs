@@ -17,7 +17,6 @@ pub(crate) struct Service {
     pub(crate) watches_execution: u64,
     pub(crate) lease: Option<Duration>,
     pub(crate) saves_in_turn: bool,
-    pub(crate) spaces_checkpoints: bool,
     /// Checkpoints are written from a snapshot.
     pub(crate) saves_aside: bool,
     /// The application runs on the core of `Replicated`. An application with a state on disk does so even without this flag.

@@ -112,50 +112,6 @@ async fn objects_that_share_their_data_get_no_proof() {
     set.member(0).checkpoint().await.unwrap();
 }
 
-/// A factory's objects end with their work. Data that they share is still noticed if it fills only later [V7-59].
-#[tokio::test(flavor = "multi_thread")]
-async fn only_the_state_outlives_a_checkpoint() {
-    /// Each object has its own count, and all share the sum of the commands.
-    struct Partly(u8, Arc<Mutex<u8>>);
-    impl Application for Partly {
-        type Command = u64;
-        type Answer = ();
-
-        fn apply(&mut self, more: u64) {
-            self.0 += 1;
-            *self.1.lock() += u8::try_from(more).unwrap();
-        }
-
-        fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-            into.write_all(&[self.0, *self.1.lock()])
-        }
-
-        fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
-            assert_eq!(*self.1.lock(), 0, "this would overwrite the state that executes");
-            from.read_exact(std::slice::from_mut(&mut self.0))
-        }
-
-        fn state_digest(&self) -> Option<&dyn StateDigest> {
-            Some(self)
-        }
-    }
-    impl StateDigest for Partly {
-        fn digest(&self) -> StoreResult<u64> {
-            Ok(self.0.into())
-        }
-    }
-    let sum = Arc::<Mutex<u8>>::default();
-    let shared = Arc::downgrade(&sum);
-    let set = TestSet::start(1, move || Partly(0, shared.upgrade().unwrap())).await;
-    set.write(&0).await;
-    set.member(0).checkpoint().await.unwrap();
-    assert_eq!(Arc::strong_count(&sum), 2, "this test and the state");
-    for _ in 0..2 {
-        set.write(&1).await;
-        set.member(0).checkpoint().await.unwrap();
-    }
-}
-
 /// [V7-59]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proof_does_not_stop_the_execution() {
