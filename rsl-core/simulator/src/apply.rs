@@ -72,8 +72,13 @@ impl World<'_> {
         }
     }
 
+    /// Slow calls are a fault, so they end with the safety phase.
     fn delay_of_call(&mut self) -> Duration {
-        if self.is_healed() { Duration::ZERO } else { self.plan.delay_of_call(&mut self.rng) }
+        if self.is_healed() || self.is_healing_overdue() {
+            Duration::ZERO
+        } else {
+            self.plan.delay_of_call(&mut self.rng)
+        }
     }
 
     /// How long the calls of a checkpoint stop execution. A proof needs the digest of the live state [V7-59].
