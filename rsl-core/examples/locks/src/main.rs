@@ -111,7 +111,7 @@ async fn stop_signal() -> io::Result<()> {
 
 #[tokio::main]
 async fn main() {
-    rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
+    rsl_core::log::to_stderr(rsl_core::log::Level::WARN).expect("no other subscriber is installed");
     let result = run().await.inspect_err(|error| eprintln!("{error}"));
     // A return would wait for the next line of input.
     std::process::exit(result.is_err().into())
