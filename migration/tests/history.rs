@@ -217,7 +217,9 @@ fn a_sole_voter_takes_nothing_from_another_history() {
     set.replicate("replicate-random 5 17 1 10000", 5);
     set.cluster.kill(0);
     [1, 0].into_iter().for_each(|place| set.restart(place));
-    assert_eq!(set.status_when(0, |status| status["isPrimary"] == true)["count"], 10);
+    // A primary executes the last vote of its log only after it has reported its role [API-79].
+    set.status_when(0, |status| status["isPrimary"] == true && status["recovered"] == true);
+    assert_eq!(set.cluster.status(0).unwrap()["count"], 10);
 }
 
 /// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
