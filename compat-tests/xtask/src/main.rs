@@ -122,6 +122,7 @@ enum Command {
         #[arg(long)]
         speed: bool,
     },
+    Large(languages::LargeArgs),
     /// Age a set of processes with restarts, reconnects, handovers, cancelled calls and new members, and check that nothing grows.
     Age {
         /// How many of the nightly step's events to run.
@@ -203,6 +204,7 @@ fn main() -> ExitCode {
         Command::Dotnet(args) => dotnet::run(args),
         Command::Windows { test, only } => windows::run(test, only),
         Command::Languages { speed } => languages::run(speed),
+        Command::Large(args) => languages::large(&args),
         Command::Age { percent } => languages::age(percent),
         Command::Arm => arm::run(),
         Command::Macos => Ok(macos::run()),

@@ -22,6 +22,7 @@ mod ageing;
 mod checked_load;
 #[path = "../../../../../rsl-core/tests/checked_load/history.rs"]
 mod history;
+mod large;
 mod member;
 mod speed;
 
@@ -34,6 +35,7 @@ use compat_support::managed::Sdk;
 use compat_support::native::{self, Build, Language};
 use compat_support::ports::lease;
 
+pub(crate) use self::large::LargeArgs;
 use crate::base::prerequisites::with_dotnet;
 use crate::base::sources::root;
 use crate::base::steps::{Outcome, Steps};
@@ -96,11 +98,16 @@ impl Program {
     }
 }
 
-/// Builds the library and the Rust member, and returns their directory.
-fn build_rust(speed: bool) -> Result<PathBuf> {
-    let (library, mut cargo) = (native::library(speed)?, native::cargo());
-    cargo.args(["build", "--quiet", "--example", "sums"]).args(speed.then_some("--release"));
-    let is_built = !speed && native::is_workspace_built();
+/// Builds the library and the Rust member with this name, and returns their directory.
+fn build_rust(name: &str, speed: bool) -> Result<PathBuf> {
+    let mut cargo = native::cargo();
+    cargo.args(["build", "--quiet", "--example", name]);
+    if speed {
+        // Built on its own, the library would get other features, and all would be compiled twice.
+        native::run(cargo.args(["--release", "--lib", "--package", "rsl-ffi"]))?;
+        return Ok(native::target().join("release"));
+    }
+    let (library, is_built) = (native::library(false)?, native::is_workspace_built());
     native::run(cargo.args(if is_built {
         ["--workspace", "--all-features"]
     } else {
@@ -111,7 +118,7 @@ fn build_rust(speed: bool) -> Result<PathBuf> {
 
 /// The members, optimised for `speed`. Otherwise the C++ one has ASan and UBSan.
 fn build(sdk: &Sdk, speed: bool) -> Result<[Program; 3]> {
-    let library = build_rust(speed)?;
+    let library = build_rust("sums", speed)?;
     let flags =
         if speed { &["-O2"][..] } else { &["-fsanitize=address,undefined", "-fno-sanitize-recover=all"] };
     let cpp = flags.iter().fold(Build::new(Language::Cpp(20)), |build, flag| build.arg(flag));
@@ -146,9 +153,20 @@ pub(crate) fn run(speed: bool) -> Result<bool> {
     if speed { speed::run(&programs) } else { checked_load::run(&programs) }.map(|()| true)
 }
 
+/// Measures a large state in each language.
+pub(crate) fn large(args: &LargeArgs) -> Result<bool> {
+    let library = build_rust("entries", true)?;
+    let programs = [
+        Program::native("Rust", library.join("examples/entries")),
+        Program::cpp("entries", &Build::new(Language::Cpp(17)).arg("-O2"), &library)?,
+        Program::csharp("Entries", &Sdk::get()?, &library)?,
+    ];
+    args.measure(&programs).map(|()| true)
+}
+
 /// Ages a set with this percentage of the events. No member has a sanitizer or a garbage collector, whose memory would hide a leak.
 pub(crate) fn age(percent: u32) -> Result<bool> {
-    let library = build_rust(false)?;
+    let library = build_rust("sums", false)?;
     let rust = || Program::native("Rust", library.join("examples/sums"));
     let mut programs = [Program::cpp("sums", &Build::new(Language::Cpp(20)), &library)?, rust(), rust()];
     // With an arena for each thread, the memory would depend on which threads have happened to run together.

@@ -1,0 +1,82 @@
+// The C++ member of `cargo xtask large`, which describes its arguments and its lines.
+#include <iostream>
+#include <map>
+#include <sstream>
+
+#include <rsl_replicated.h>
+
+using namespace std::chrono_literals;
+using Number = rsl::Codec<std::uint64_t>;
+
+struct Entries {
+    using Command = std::string;
+    using Answer = std::uint64_t;
+
+    Answer apply(const Command& command) {
+        const std::uint64_t first = Number::decode(std::string_view(command).substr(0, 8));
+        const std::uint64_t count = Number::decode(std::string_view(command).substr(8, 8));
+        for (std::uint64_t key = first; key < first + count; ++key) values.insert_or_assign(values.end(), key, std::string(100, 'x'));
+        return values.size();
+    }
+    template <class Archive> void serialize(Archive& archive) { archive(values); }
+
+    std::map<std::uint64_t, std::string> values;
+};
+
+// A state with serialize always has a digest, so this one has a digest that costs nothing.
+struct Unchecked : Entries {
+    std::uint64_t digest() const { return values.size(); }
+};
+
+template <class State> static std::uint64_t time_digest(const State& state) {
+    const auto begun = std::chrono::steady_clock::now();
+    rsl::detail::Hasher hasher;
+    rsl::detail::write_value(state, hasher);
+    [[maybe_unused]] const volatile std::uint64_t digest = hasher.hash;
+    return static_cast<std::uint64_t>((std::chrono::steady_clock::now() - begun) / 1us);
+}
+
+template <class State> static std::uint64_t answer(const rsl::Replicated<State>& member, std::istream& words) {
+    std::string verb;
+    words >> verb;
+    if (verb == "write") {
+        std::uint64_t first = 0, count = 0, padding = 0;
+        words >> first >> count >> padding;
+        std::string command;
+        Number::encode(first, command);
+        Number::encode(count, command);
+        return member.write(command.append(padding, '\0'), 100s).get();
+    }
+    if (verb == "read") return member.read([](const State&) { return std::uint64_t{0}; }).get();
+    if (verb == "digest") return member.read_local(time_digest<State>).value();
+    if (verb == "run") return member.progress()->run;
+    if (std::string id; verb == "lead" && words >> id) {
+        member.transfer_leadership_to(id).get();
+        return 0;
+    }
+    throw std::invalid_argument("no such call");
+}
+
+template <class State> static void serve(const rsl::Settings& settings) {
+    const auto member = rsl::Replicated<State>::start(settings).value();
+    for (std::string line, tag; std::getline(std::cin, line);) {
+        std::istringstream words(line);
+        words >> tag;
+        try {
+            const std::uint64_t value = answer(member, words);
+            std::cout << tag << " ok " << value << std::endl;
+        } catch (const std::exception& error) {
+            std::cout << tag << " unknown " << error.what() << std::endl;
+        }
+    }
+}
+
+int main(int count, char** arguments) {
+    rsl::Settings settings;
+    bool is_checked = true;
+    for (const std::string& argument : std::vector<std::string>(arguments + 1, arguments + count)) {
+        settings.set(argument.substr(0, argument.find('=')), argument.substr(argument.find('=') + 1));
+        is_checked = is_checked && argument != "prove_checkpoints=off";
+    }
+    is_checked ? serve<Entries>(settings) : serve<Unchecked>(settings);
+}

@@ -1,0 +1,285 @@
+//! `cargo xtask large`: what a large state costs, through the state helper of each language. PERFORMANCE explains the rows.
+//!
+//! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that the parent module describes.
+//! With `prove_checkpoints=off` its state has no digest either. It answers these calls, one at a time:
+//!
+//! | call | its value |
+//! |---|---|
+//! | `write FIRST COUNT PADDING`: sets so many entries, in a command with so many further bytes | the number of entries |
+//! | `read`, `lead ID` | 0 |
+//! | `digest` | the microseconds that a digest takes |
+//! | `run` | how often it has loaded a state |
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use compat_support::ports::{PortLease, lease};
+
+use super::Program;
+use super::member::Member;
+
+const ENTRY_LEN: u64 = 100;
+/// The entries that one command adds while the state is filled.
+const FILL_STEP: u64 = 10_000;
+/// Each of the two writers sends so many bytes at this interval.
+const PADDING: u64 = 64 << 10;
+const INTERVAL: Duration = Duration::from_millis(5);
+/// The writes last until each follower has this many new checkpoints.
+const CHECKPOINTS: usize = 2;
+const IDLE_TIME: Duration = Duration::from_secs(5);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(900);
+const UNCHECKED: &str = "prove_checkpoints=off";
+
+/// Measure what a large state costs in Rust, C++ and C#. It needs Linux, and about 16 times the largest size as memory.
+#[derive(Debug, clap::Args)]
+pub(crate) struct LargeArgs {
+    /// The sizes of the state, in MiB.
+    #[arg(long, value_delimiter = ',', default_value = "100,1024")]
+    sizes: Vec<u64>,
+    /// Run only these of `Rust`, `C++` and `C#`.
+    #[arg(long, value_delimiter = ',')]
+    languages: Vec<String>,
+    /// Run only these variants.
+    #[arg(long, value_delimiter = ',', default_value = "defaults,unchecked,copy")]
+    variants: Vec<Variant>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Variant {
+    /// The defaults of a new service.
+    Defaults,
+    /// The same without digests and proofs.
+    Unchecked,
+    /// Without those, a running member loads a copy of the state.
+    Copy,
+}
+
+fn until(what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
+    let end = Instant::now() + PHASE_TIMEOUT;
+    while !is_done()? {
+        ensure!(Instant::now() < end, "still waiting for {what}");
+        sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}
+
+/// A line of the process's status that counts memory, in MiB.
+fn memory(member: &Member, name: &str) -> Result<f64> {
+    let status = fs::read_to_string(member.process_directory().join("status"))?;
+    let value = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1));
+    Ok(value.context("the status lacks it")?.parse::<f64>()? / 1024.0)
+}
+
+/// The processor seconds of the threads that a member has now.
+fn processor_time(member: &Member) -> Result<f64> {
+    let threads = fs::read_dir(member.process_directory().join("task"))?.flatten();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+    Ok(stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9)
+}
+
+/// Three members, of which the first leads.
+struct Set<'a> {
+    program: &'a Program,
+    settings: &'a [&'a str],
+    ports: Vec<PortLease>,
+    members: Vec<Member>,
+    entries: u64,
+    /// The bytes that the writers have sent.
+    written: AtomicU64,
+    /// The memory of a member without a state, and what the state has added at the leader, in MiB.
+    base_memory: f64,
+    state_memory: f64,
+    directory: tempfile::TempDir,
+}
+
+impl<'a> Set<'a> {
+    fn filled(program: &'a Program, settings: &'a [&'a str], mebibytes: u64) -> Result<Set<'a>> {
+        let (directory, ports) = (tempfile::tempdir()?, lease(3)?);
+        let start = |id| Member::start(program, (id, &ports), directory.path(), settings, None);
+        let members = (0..3).map(start).collect::<Result<Vec<_>>>()?;
+        let leader = &members[0];
+        leader.insist("read")?;
+        leader.insist("lead 0")?;
+        let (base_memory, mut entries) = (memory(leader, "VmRSS")?, 0);
+        while entries * ENTRY_LEN < mebibytes << 20 {
+            entries = leader.insist(&format!("write {entries} {FILL_STEP} 0"))?;
+        }
+        let state_memory = memory(leader, "VmRSS")? - base_memory;
+        let written = AtomicU64::new(0);
+        Ok(Set { program, settings, ports, members, entries, written, base_memory, state_memory, directory })
+    }
+
+    fn directory_of(&self, id: usize) -> PathBuf {
+        self.directory.path().join(id.to_string())
+    }
+
+    fn over_state(&self, member: &Member, name: &str) -> Result<f64> {
+        Ok((memory(member, name)? - self.base_memory) / self.state_memory)
+    }
+
+    /// The highest share of a processor that a member uses during this time.
+    fn busiest(&self, time: Duration) -> Result<f64> {
+        let used = || self.members.iter().map(processor_time).collect::<Result<Vec<_>>>();
+        let before = used()?;
+        sleep(time);
+        let shares = used()?.into_iter().zip(before).map(|(now, before)| (now - before) / time.as_secs_f64());
+        Ok(shares.fold(0.0, f64::max))
+    }
+
+    fn settle(&self) -> Result<()> {
+        until("an idle set", || Ok(self.busiest(Duration::from_millis(1500))? < 0.05))
+    }
+
+    /// Writes at a fixed rate. Returns the longest time from the moment when a write was due to its answer.
+    fn write(&self, member: &Member, is_over: &AtomicBool) -> Result<Duration> {
+        let (mut due, mut longest, mut key) = (Instant::now(), Duration::ZERO, 0);
+        while !is_over.load(Ordering::Relaxed) {
+            sleep(due.saturating_duration_since(Instant::now()));
+            key = (key + 7919) % self.entries;
+            member.call(&format!("write {key} 1 {PADDING}")).map_err(|why| anyhow!("a write: {why:?}"))?;
+            self.written.fetch_add(PADDING, Ordering::Relaxed);
+            longest = longest.max(due.elapsed());
+            due += INTERVAL;
+        }
+        Ok(longest)
+    }
+
+    /// Runs `work` beside a writer at the leader and one at a follower. Also returns their longest waits, in milliseconds.
+    fn under_load<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, [u128; 2])> {
+        let is_over = &AtomicBool::new(false);
+        thread::scope(|scope| {
+            let writers = [0, 1].map(|id| scope.spawn(move || self.write(&self.members[id], is_over)));
+            let result = work();
+            is_over.store(true, Ordering::Relaxed);
+            let [leader, follower] = writers.map(|writer| writer.join().expect("a writer does not panic"));
+            Ok((result?, [leader?.as_millis(), follower?.as_millis()]))
+        })
+    }
+
+    /// Waits for the checkpoints. Returns their bytes for each byte of log, at the follower that saves most often.
+    fn watch_checkpoints(&self) -> Result<f64> {
+        // For each follower and decree: the size, and what had been written when the file appeared.
+        let mut seen = [BTreeMap::new(), BTreeMap::new()];
+        until("the checkpoints", || {
+            for (seen, id) in seen.iter_mut().zip(1..) {
+                for (decree, size) in checkpoints_in(&self.directory_of(id))? {
+                    seen.entry(decree).or_insert((size, self.written.load(Ordering::Relaxed)));
+                }
+            }
+            Ok(seen.iter().all(|seen| seen.len() >= CHECKPOINTS))
+        })?;
+        // A decree holds one write or two, so the decrees between two checkpoints give the log between them.
+        let ratio = |seen: &BTreeMap<u64, (u64, u64)>| {
+            let ((first, _), (last, (_, written))) = seen.first_key_value().zip(seen.last_key_value())?;
+            let log = *written as f64 * (last - first) as f64 / *last as f64;
+            Some(seen.values().skip(1).map(|(size, _)| *size as f64).sum::<f64>() / log)
+        };
+        Ok(seen.iter().filter_map(ratio).fold(0.0, f64::max))
+    }
+
+    /// Starts the last member again. Returns it, and the seconds until it has answered a read.
+    fn start_last(&self) -> Result<(Member, f64)> {
+        let begun = Instant::now();
+        let member =
+            Member::start(self.program, (2, &self.ports), self.directory.path(), self.settings, None)?;
+        until("a member to serve", || {
+            ensure!(!member.has_ended(), "the member has ended");
+            Ok(member.call("read").is_ok())
+        })?;
+        Ok((member, begun.elapsed().as_secs_f64()))
+    }
+}
+
+/// The decree and the size of each checkpoint with a state.
+fn checkpoints_in(directory: &Path) -> Result<Vec<(u64, u64)>> {
+    let checkpoint = |file: fs::DirEntry| {
+        let decree = file.file_name().to_str()?.strip_suffix(".codex")?.parse().ok()?;
+        Some((decree, file.metadata().ok()?.len())).filter(|_| decree > 0)
+    };
+    Ok(fs::read_dir(directory)?.flatten().filter_map(checkpoint).collect())
+}
+
+fn measure(mut set: Set<'_>) -> Result<String> {
+    set.settle()?;
+    let digest = if set.settings.is_empty() {
+        let micros = (0..3).map(|_| set.members[1].insist("digest")).collect::<Result<Vec<_>>>()?;
+        let best = micros.into_iter().min().unwrap_or_default();
+        format!("{:.2}", (set.entries * ENTRY_LEN) as f64 / 1e3 / best as f64)
+    } else {
+        String::new()
+    };
+    let (saved, [at_leader, at_follower]) = set.under_load(|| set.watch_checkpoints())?;
+    set.settle()?;
+    let idle = 100.0 * set.busiest(IDLE_TIME)?;
+    let most = |name| {
+        set.members.iter().try_fold(0.0, |most, member| set.over_state(member, name).map(|it| it.max(most)))
+    };
+    let (at_rest, at_peak): (f64, f64) = (most("VmRSS")?, most("VmHWM")?);
+    set.members[2].kill()?;
+    let (member, restart) = set.start_last()?;
+    member.kill()?;
+    fs::remove_dir_all(set.directory_of(2))?;
+    let ((member, join), [at_join, _]) = set.under_load(|| set.start_last())?;
+    set.members[2] = member;
+    Ok(format!(
+        "{at_leader} | {at_follower} | {at_join} | {idle:.2} | {saved:.1} | {at_rest:.2} | {at_peak:.2} | {digest} | {restart:.1} | {join:.1}"
+    ))
+}
+
+fn signal(member: &Member, name: &str) -> Result<()> {
+    let process = member.process_directory();
+    let id = process.file_name().context("it ends with the id")?;
+    ensure!(std::process::Command::new("kill").arg(name).arg(id).status()?.success(), "kill {name} fails");
+    Ok(())
+}
+
+/// Freezes a member until the others have deleted the logs that it needs. Its memory then peaks while it loads a copy.
+fn measure_copy(set: &Set<'_>) -> Result<String> {
+    let (late, leader) = (&set.members[2], set.directory_of(0));
+    set.settle()?;
+    let run = late.insist("run")?;
+    signal(late, "-STOP")?;
+    let have_no_first_log = || [&leader, &set.directory_of(1)].iter().all(|it| !it.join("0.log").exists());
+    let deleted = set.under_load(|| until("the first log to go", || Ok(have_no_first_log())));
+    signal(late, "-CONT")?;
+    deleted?;
+    until("the copy", || Ok(late.insist("run")? > run))?;
+    late.insist("read")?;
+    Ok(format!("| | | | | | {:.2} | | |", set.over_state(late, "VmHWM")?))
+}
+
+impl LargeArgs {
+    pub(super) fn measure(&self, programs: &[Program]) -> Result<()> {
+        println!(
+            "| language | MiB | variant | longest wait at the leader, ms | at a follower | at the leader during a join | idle, % of a core \
+             | checkpoint bytes for each of log | memory over the state at rest | at its peak | digest, GB/s | restart, s | join, s |\n{}|",
+            "|---".repeat(13)
+        );
+        let is_chosen = |program: &&Program| {
+            self.languages.is_empty()
+                || self.languages.iter().any(|name| name.eq_ignore_ascii_case(program.language))
+        };
+        ensure!(programs.iter().any(|program| is_chosen(&program)), "the languages are Rust, C++ and C#");
+        for program in programs.iter().filter(is_chosen) {
+            for (&size, variant) in
+                self.sizes.iter().flat_map(|size| self.variants.iter().map(move |it| (size, it)))
+            {
+                let row = match variant {
+                    Variant::Defaults => measure(Set::filled(program, &[], size)?),
+                    Variant::Unchecked => measure(Set::filled(program, &[UNCHECKED], size)?),
+                    Variant::Copy => {
+                        let settings = [UNCHECKED, "max_logs=1", "max_checkpoints=1"];
+                        measure_copy(&Set::filled(program, &settings, size)?)
+                    }
+                }?;
+                println!("| {} | {size} | {variant:?} | {row} |", program.language);
+            }
+        }
+        Ok(())
+    }
+}

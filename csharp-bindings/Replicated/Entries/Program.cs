@@ -1,0 +1,84 @@
+// The C# member of `cargo xtask large`, which describes its arguments and its lines.
+using System.Buffers.Binary;
+using System.Diagnostics;
+using System.Globalization;
+using Rsl;
+
+using ILoggerFactory logs = LoggerFactory.Create(
+    log => log.SetMinimumLevel(LogLevel.Warning).AddConsole(console => console.LogToStandardErrorThreshold = LogLevel.Trace));
+ReplicatedSettings settings = new() { LoggerFactory = logs };
+foreach (string[] pair in args.Select(argument => argument.Split('=', 2)))
+{
+    settings[pair[0]] = pair[1];
+}
+await (args.Contains("prove_checkpoints=off") ? Serve<Unchecked>() : Serve<Entries>());
+
+async Task Serve<TState>()
+    where TState : class, IReplicatedState<byte[], long>, new()
+{
+    await using IReplicated<TState> member = await Replicated.StartAsync<TState>(settings);
+    while (Console.ReadLine()?.Split(' ') is [string tag, .. string[] words])
+    {
+        try
+        {
+            Console.WriteLine($"{tag} ok {await Answer(member, words)}");
+        }
+        catch (ReplicatedException error)
+        {
+            Console.WriteLine($"{tag} unknown {error.Message}");
+        }
+    }
+}
+
+static async Task<long> Answer<TState>(IReplicated<TState> member, string[] words)
+    where TState : class, IReplicatedState<byte[], long>
+{
+    static long Number(string word) => long.Parse(word, CultureInfo.InvariantCulture);
+    switch (words)
+    {
+        case ["write", string first, string count, string padding]:
+            byte[] command = new byte[16 + Number(padding)];
+            BinaryPrimitives.WriteInt64LittleEndian(command, Number(first));
+            BinaryPrimitives.WriteInt64LittleEndian(command.AsSpan(8), Number(count));
+            return await member.WriteAsync(command, new WriteOptions { Timeout = TimeSpan.FromSeconds(100) });
+        case ["read"]:
+            return await member.ReadAsync(_ => 0);
+        case ["digest"]:
+            Stopwatch time = Stopwatch.StartNew();
+            member.ReadLocal(state => ((IDigestState)state).Digest());
+            return (long)time.Elapsed.TotalMicroseconds;
+        case ["run"]:
+            return (long)member.Progress.Loads;
+        case ["lead", string id]:
+            await member.TransferLeadershipAsync(id);
+            return 0;
+        default:
+            throw new ArgumentException("no such call", nameof(words));
+    }
+}
+
+internal sealed class Entries : JsonState<Dictionary<long, string>>, IReplicatedState<byte[], long>
+{
+    public long Apply(byte[] command)
+    {
+        long first = BinaryPrimitives.ReadInt64LittleEndian(command);
+        long count = BinaryPrimitives.ReadInt64LittleEndian(command.AsSpan(8));
+        for (long key = first; key < first + count; key++)
+        {
+            Data[key] = new string('x', 100);
+        }
+        return Data.Count;
+    }
+}
+
+/// <summary>The same state without a digest.</summary>
+internal sealed class Unchecked : IReplicatedState<byte[], long>
+{
+    private readonly Entries entries = new();
+
+    public long Apply(byte[] command) => entries.Apply(command);
+
+    public void Save(Stream stream) => entries.Save(stream);
+
+    public void Load(Stream stream) => entries.Load(stream);
+}
