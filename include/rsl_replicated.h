@@ -329,7 +329,7 @@ template <class T> inline constexpr bool is_number = std::is_arithmetic_v<T> || 
 template <class T> inline constexpr bool may_be_absent = compiles<void, IsOptional, T> || compiles<void, IsOwner, T>;
 
 // Release 1.1.0 had scheme 0.
-inline constexpr std::uint32_t digest_scheme = 1;
+inline constexpr std::uint32_t digest_scheme = 2;
 // The most structs and pairs that are saved inside each other. The stack of a callback has room for them.
 inline constexpr int max_depth = 4096;
 
@@ -441,7 +441,40 @@ struct Hasher {
     std::uint64_t hash = 0;
 };
 
-// Takes them for a stream: seven bits in each byte, the lowest ones first.
+template <class T> using HasBytes = std::enable_if_t<
+    std::is_same_v<decltype(lvalue<const T>().data()), const char*> || std::is_same_v<decltype(lvalue<const T>().data()), const unsigned char*> ||
+    std::is_same_v<decltype(lvalue<const T>().data()), const std::byte*>>;
+
+// Takes up to eight numbers below 256 as one, so that texts and bytes are quick. The result depends on the numbers, and not on their type.
+template <class T> void hash_numbers(const T& numbers, Hasher& hasher) {
+    auto next = numbers.begin();
+    if constexpr (compiles<void, HasBytes, T>) {
+        // All supported processors are little-endian.
+        for (std::uint64_t word = 0; numbers.end() - next >= 8; next += 8) {
+            std::memcpy(&word, &*next, 8);
+            hasher(word + 64);
+        }
+    }
+    std::uint64_t word = 0, filled = 0;
+    const auto flush = [&] {
+        if (filled > 0) hasher(word + filled);
+        word = filled = 0;
+    };
+    for (; next != numbers.end(); ++next) {
+        const Bits bits = bits_of<typename T::value_type>(*next);
+        if (bits.is_wide || bits.low > 255) {
+            flush();
+            bits.is_wide ? hasher.wide(bits) : hasher(bits.low);
+        } else {
+            word |= bits.low << filled;
+            filled += 8;
+            if (filled == 64) flush();
+        }
+    }
+    flush();
+}
+
+// Takes the numbers of a value for a stream: seven bits in each byte, the lowest ones first.
 template <bool of_state> struct NumberWriter {
     static constexpr bool is_state = of_state;
     void operator()(std::uint64_t number) const {
@@ -529,6 +562,9 @@ template <class T, class Sink> void write_value(const T& value, Sink& sink) {
             sum += mix(1, one.hash);
         }
         sink(sum);
+    } else if constexpr (is_number<typename T::value_type> && std::is_same_v<Sink, Hasher>) {
+        sink(value.size());
+        hash_numbers(value, sink);
     } else {
         sink(value.size());
         for (const typename T::value_type& item : value) write_value(item, sink);

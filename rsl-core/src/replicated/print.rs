@@ -49,6 +49,7 @@ impl ser::Error for Error {
 }
 
 /// The digest of a state uses this and [`key`] too, so neither may change.
+#[inline]
 pub(super) fn mix(one: u64, other: u64) -> u64 {
     let sum =
         (one.rotate_left(23) ^ other).wrapping_add(0x9E37_79B9_7F4A_7C15).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -57,11 +58,14 @@ pub(super) fn mix(one: u64, other: u64) -> u64 {
 }
 
 fn hash(kind: u8, bytes: &[u8]) -> u64 {
-    bytes.chunks(8).fold(mix(kind.into(), bytes.len() as u64), |sum, chunk| {
-        let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
-        mix(sum, u64::from_le_bytes(word))
-    })
+    let (words, rest) = bytes.as_chunks();
+    let sum =
+        words.iter().map(|word| u64::from_le_bytes(*word)).fold(mix(kind.into(), bytes.len() as u64), mix);
+    if rest.is_empty() {
+        sum
+    } else {
+        mix(sum, rest.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)))
+    }
 }
 
 /// The hash of a key, as that of a text.

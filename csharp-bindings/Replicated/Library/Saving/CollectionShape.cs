@@ -63,6 +63,9 @@ internal sealed class CollectionShape : Shape
 
     private Shape Item => field ??= Of(item);
 
+    /// <summary>Null unless the items are the pairs of a dictionary.</summary>
+    private PairHasher? PairHasher => field ??= isMap && item.Name == "KeyValuePair`2" ? PairHasher.For(item) : null;
+
     private Type Items => typeof(IEnumerable<>).MakeGenericType(item);
 
     /// <summary>The shape that a checkpoint names for such a collection. One that nobody can make is loaded as the usual one of its family.</summary>
@@ -165,6 +168,10 @@ internal sealed class CollectionShape : Shape
     {
         // The order shows whether a load has given the collection the same comparer.
         (ulong sum, bool hasOrder) = (0, HasOrder || (Sorts && unordered is null && ComparerOf(value) is object order && !Saver.CanSave(order)));
+        if (!hasOrder && PairHasher?.Hash(value, ((ObjectShape)Item).Fields, digester) is ulong ofPairs)
+        {
+            return ofPairs;
+        }
         foreach (object? one in ItemsOf(value))
         {
             sum = hasOrder ? Digester.Mix(sum, digester.Hash(one, Item)) : sum + Digester.Mix(1, digester.Hash(one, Item));

@@ -4,13 +4,14 @@
 // it, so any change of it needs a new scheme.
 
 using System.Globalization;
+using System.Runtime.InteropServices;
 
 namespace Rsl.Saving;
 
 internal sealed class Digester : Walk
 {
     /// <summary>Release 1.1.0 had scheme 0.</summary>
-    internal const uint Scheme = 1;
+    internal const uint Scheme = 2;
 
     /// <summary>Stands for an object from which a cycle can be reached, in the hash of each object that refers to it.</summary>
     private const ulong Endless = 0x5253_4C43_5943_4C45;
@@ -59,22 +60,37 @@ internal sealed class Digester : Walk
 
     internal static ulong HashInteger(long number) => number == 0 ? 0 : Mix(3, (ulong)number);
 
-    internal static ulong HashText(ReadOnlySpan<char> text)
+    internal static ulong HashText(ReadOnlySpan<char> text) => text.IsEmpty ? 0 : Finish(Append((1, 2), text), text.Length);
+
+    /// <summary>The hash of their text in JSON, which is Base64.</summary>
+    internal static ulong HashBytes(ReadOnlySpan<byte> bytes)
     {
-        ulong hash = (ulong)text.Length;
-        for (; text.Length >= 4; text = text[4..])
+        const int Step = 192;
+        Span<char> text = stackalloc char[Step / 3 * 4];
+        ((ulong, ulong) lanes, long length) = ((1, 2), 0);
+        for (int at = 0; at < bytes.Length; at += Math.Min(Step, bytes.Length - at))
         {
-            hash = Mix(hash, text[0] | ((ulong)text[1] << 16) | ((ulong)text[2] << 32) | ((ulong)text[3] << 48));
+            _ = Convert.TryToBase64Chars(bytes.Slice(at, Math.Min(Step, bytes.Length - at)), text, out int count);
+            (lanes, length) = (Append(lanes, text[..count]), length + count);
         }
-        foreach (char unit in text)
-        {
-            hash = Mix(hash, unit);
-        }
-        return hash;
+        return length == 0 ? 0 : Finish(lanes, length);
     }
 
     internal Column[] ColumnsOf(ObjectShape shape) =>
         columns.TryGetValue(shape, out Column[]? known) ? known : columns[shape] = [.. shape.Fields.Select(_ => new Column())];
+
+    /// <summary>The same as <see cref="Hash"/>. The usual types of keys and values are neither boxed nor looked up.</summary>
+    internal ulong HashTyped<T>(T value, Shape declared)
+    {
+        steps++;
+        return value switch
+        {
+            int number when typeof(T) == typeof(int) => HashInteger(number),
+            long number when typeof(T) == typeof(long) => HashInteger(number),
+            string text when declared.Type == typeof(string) => HashText(text),
+            _ => Hash(value, declared),
+        };
+    }
 
     internal ulong Hash(object? value, Shape declared)
     {
@@ -87,6 +103,26 @@ internal sealed class Digester : Walk
         ulong hash = shape is LeafShape ? shape.Hash(value, this) : NeedsStack ? HashOnNewStack(value, shape) : HashOnce(value, shape);
         return (declared as ObjectShape)?.TagOf(shape) is object tag ? Mix(HashText(Convert.ToString(tag, CultureInfo.InvariantCulture)), hash) : hash;
     }
+
+    /// <summary>Two lanes take turns, so that their multiplications overlap. Only the last part of a text may have a length that 8 does not divide.</summary>
+    private static (ulong, ulong) Append((ulong, ulong) lanes, ReadOnlySpan<char> text)
+    {
+        static ulong Step(ulong lane, ulong word) => ((ulong.RotateLeft(lane, 29) ^ word) + 1) * 0x94D0_49BB_1331_11EB;
+        (ulong even, ulong odd) = lanes;
+        // All supported processors are little-endian.
+        ReadOnlySpan<ulong> words = MemoryMarshal.Cast<char, ulong>(text);
+        for (int at = 1; at < words.Length; at += 2)
+        {
+            (even, odd) = (Step(even, words[at - 1]), Step(odd, words[at]));
+        }
+        foreach (char unit in text[(text.Length & ~7)..])
+        {
+            (even, odd) = (odd, Step(even, unit));
+        }
+        return (even, odd);
+    }
+
+    private static ulong Finish((ulong Even, ulong Odd) lanes, long length) => Mix(Mix((ulong)length, lanes.Even), lanes.Odd);
 
     private ulong Run(object? data, Shape shape)
     {

@@ -132,6 +132,9 @@ internal sealed class LeafShape : Shape
     internal override ulong Hash(object value, Digester digester) => (isPlain ? value : null) switch
     {
         string text => Digester.HashText(text),
+        byte[] bytes => Digester.HashBytes(bytes),
+        Memory<byte> bytes => Digester.HashBytes(bytes.Span),
+        ReadOnlyMemory<byte> bytes => Digester.HashBytes(bytes.Span),
         char unit => unit == 0 ? 0 : Digester.HashText([unit]),
         int number => Digester.HashInteger(number),
         long number => Digester.HashInteger(number),

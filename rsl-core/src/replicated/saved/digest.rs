@@ -145,18 +145,51 @@ fn text(text: &str) -> Hashed {
     Hashed { hash: if text.is_empty() { 0 } else { text_hash(text) }, kind: Kind::Text }
 }
 
+#[inline]
 const fn integer(bits: u128) -> Hashed {
     #[expect(clippy::cast_possible_truncation, reason = "both halves count")]
     let (low, high) = (bits as u64, (bits >> 64) as u64);
-    Hashed {
-        hash: low.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ high.wrapping_mul(0xBF58_476D_1CE4_E5B9),
-        kind: Kind::Scalar,
-    }
+    let spread = low.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ high.wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    Hashed { hash: if bits < 256 { low } else { spread }, kind: Kind::Scalar }
 }
 
-/// Adds an item to the hash of a list. It is cheap, because a list of bytes has many.
-const fn append(list: u64, item: u64) -> u64 {
-    (list.rotate_left(29) ^ item).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB)
+/// The hash of a list. It takes up to seven items whose hashes are below 256 as one, so that a list of bytes is quick.
+#[derive(Clone, Copy)]
+struct List {
+    hash: u64,
+    /// A 1, followed by the items that `hash` does not have yet.
+    waiting: u64,
+}
+
+impl List {
+    const EMPTY: List = List { hash: 0, waiting: 1 };
+
+    #[inline]
+    const fn append(&mut self, word: u64) {
+        self.hash = (self.hash.rotate_left(29) ^ word).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB);
+    }
+
+    #[inline]
+    const fn flush(&mut self) -> u64 {
+        if self.waiting > 1 {
+            self.append(self.waiting);
+            self.waiting = 1;
+        }
+        self.hash
+    }
+
+    #[inline]
+    const fn add(&mut self, item: u64) {
+        if item >= 256 {
+            self.flush();
+            self.append(item);
+            return;
+        }
+        self.waiting = self.waiting << 8 | item;
+        if self.waiting >= 1 << 56 {
+            self.flush();
+        }
+    }
 }
 
 /// A place in the state.
@@ -203,7 +236,7 @@ impl<'a> Hasher<'a> {
 
     fn parts(self, variant: Option<&'static str>, has_order: bool) -> Result<Parts<'a>, Error> {
         let inner = if variant.is_some() { self.deeper().deeper() } else { self.deeper() };
-        Ok(Parts { inner, variant, has_order, hash: 0, key: (0, false), lends: true })
+        Ok(Parts { inner, variant, has_order, list: List::EMPTY, sum: 0, key: (0, false), lends: true })
     }
 
     fn float(self, number: f64) -> Hashed {
@@ -235,7 +268,9 @@ struct Parts<'a> {
     inner: Hasher<'a>,
     variant: Option<&'static str>,
     has_order: bool,
-    hash: u64,
+    /// The hash of the parts with an order, and without one.
+    list: List,
+    sum: u64,
     /// The key of a map whose value comes next, and whether it is the name of a field.
     key: (u64, bool),
     /// It is a collection of the standard library, whose items are as stored as itself.
@@ -247,9 +282,13 @@ fn in_variant(variant: &str, hash: u64) -> Hashed {
 }
 
 impl Parts<'_> {
+    #[inline]
     fn add(&mut self, hash: u64) {
-        self.hash =
-            if self.has_order { append(self.hash, hash) } else { self.hash.wrapping_add(mix(1, hash)) };
+        if self.has_order {
+            self.list.add(hash);
+        } else {
+            self.sum = self.sum.wrapping_add(mix(1, hash));
+        }
     }
 
     fn item(&self, item: &(impl Serialize + ?Sized)) -> Result<Hashed, Error> {
@@ -262,21 +301,23 @@ impl Parts<'_> {
         let value =
             Hasher { field: name, ..self.inner }.nested(value).map_err(|error| error.in_field(name))?;
         if name == JSON_NUMBER {
-            self.hash = value.hash;
+            self.sum = value.hash;
         } else if value.hash != 0 {
             self.add(mix(text_hash(name), value.hash));
         }
         Ok(())
     }
 
-    fn finish(self) -> Result<Hashed, Error> {
-        let whole = Hashed { hash: self.hash, kind: Kind::Compound };
-        Ok(self.variant.map_or(whole, |variant| in_variant(variant, self.hash)))
+    fn finish(mut self) -> Result<Hashed, Error> {
+        let hash = if self.has_order { self.list.flush() } else { self.sum };
+        let whole = Hashed { hash, kind: Kind::Compound };
+        Ok(self.variant.map_or(whole, |variant| in_variant(variant, hash)))
     }
 }
 
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
+        #[inline]
         fn $method(self, number: $type) -> Result<Hashed, Error> {
             Ok(integer(i128::from(number).cast_unsigned()))
         }

@@ -20,7 +20,7 @@ use self::digest::{Form, Survey};
 use super::StoreResult;
 
 /// See [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 had scheme 0.
-pub const SCHEME: u32 = 1;
+pub const SCHEME: u32 = 2;
 
 /// Begins a state in CBOR. Its depth follows.
 const MAGIC: &[u8; 8] = b"RSLCBOR1";
