@@ -71,7 +71,10 @@ impl Machine {
         let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
         let state = Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default()));
         let (service, shared) = (plan.service, &state.service);
-        shared.configure(Checks { digest_since_version: build.digest_since(), ..Checks::default() });
+        shared.configure(Checks {
+            digest_since_version: build.digest_since(),
+            proves_checkpoints: service.has_proofs(),
+        });
         let application = if service.stores_state {
             Application::Replicated(Box::new(Service::on_disk(store, build).within(shared)))
         } else if service.is_replicated {

@@ -177,6 +177,7 @@ impl Start<'_> {
         engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
         engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
         engine.saves_in_turn = is_new.unwrap_or(plan.service.saves_in_turn);
+        engine.spaces_checkpoints = is_new.unwrap_or(plan.service.spaces_checkpoints);
         engine.waits_for_all_founders = plan.node.waits_for_all_founders;
         engine.limits = plan.node.limits;
         engine.read_lease = plan.service.lease;

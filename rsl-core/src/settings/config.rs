@@ -148,6 +148,7 @@ impl Config {
         engine.waits_for_all_founders = self.wait_for_all_founders;
         engine.read_lease = self.read_lease;
         engine.saves_in_turn = self.save_in_turn;
+        engine.spaces_checkpoints = self.space_checkpoints;
         engine
     }
 

@@ -48,8 +48,8 @@ settings! {
         /// After a membership change, a replica invites the listed members to join the changed set. It repeats the invitation at this
         /// interval.
         join_messages_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
-        /// When a log file reaches about this size, the replica starts a new file and saves a checkpoint. With a larger value, checkpoints
-        /// are less frequent, but a restart takes longer.
+        /// When a log file reaches about this size, the replica starts a new file and saves a checkpoint, subject to `space_checkpoints`.
+        /// With a larger value, checkpoints are less frequent, but a restart takes longer.
         max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB", under First;
         /// If sending to another member makes no progress for this long, the replica drops the packet or aborts the transfer.
         send_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_sendTimeoutSec";
@@ -206,6 +206,9 @@ settings! {
         digest_since_version: u32 = "0", by u32;
         /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;
+        /// A full log file causes a checkpoint only once the log since the last checkpoint has half of that checkpoint's size. A large
+        /// state is then saved less often, and a restart applies more of the log.
+        space_checkpoints: bool = "off", new "on", by bool;
         /// After copying a checkpoint or transferring leadership, a replica has to restart. With this setting, the replica restarts inside
         /// the running process instead of shutting down. It aborts its pending requests, and a former primary calls `notify_status(false)`.
         /// The replica then calls `load_state` on the existing application object. **`load_state` must discard all of the object's old

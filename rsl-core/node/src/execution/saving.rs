@@ -134,7 +134,8 @@ impl Executor<'_> {
             let failure =
                 (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
                     .err();
-            is_cut_short = failure.is_some() && self.is_ending();
+            // A `load` may have taken the error of the stream for its end.
+            is_cut_short = self.is_ending();
             if is_cut_short {
                 return Ok(());
             }

@@ -19,6 +19,7 @@ pub struct Sight {
     pub(crate) checkpoint: Option<Decree>,
     pub(crate) lacks_identity: bool,
     pub(crate) is_vouched: bool,
+    pub(crate) free_space: Option<u64>,
 }
 
 /// A cached result: these logs lead from the checkpoint `from`, or from the beginning, to the decree `to`.
@@ -39,6 +40,7 @@ pub fn look(files: &Files, state: &NodeState) -> Box<Sight> {
         checkpoint,
         lacks_identity: directory.has_lost(IDENTITY_FILE, 0),
         is_vouched: directory.is_vouched(),
+        free_space: directory.free_space().ok(),
     })
 }
 

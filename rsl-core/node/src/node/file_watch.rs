@@ -104,7 +104,8 @@ impl FileWatch {
         actions: &mut Vec<Action>,
     ) -> bool {
         self.is_looking = false;
-        let Some(Sight { place, lost, checkpoint, lacks_identity, is_vouched }) = sight.map(|sight| *sight)
+        let Some(Sight { place, lost, checkpoint, lacks_identity, is_vouched, free_space }) =
+            sight.map(|sight| *sight)
         else {
             return false;
         };
@@ -123,6 +124,7 @@ impl FileWatch {
             }
             Ok(Whereabouts::Gone | Whereabouts::AtItsPath) => {}
         }
+        cx.events.extend(free_space.filter(|_| cx.settings.engine.spaces_checkpoints).map(Event::FreeSpace));
         if is_vouched && !cx.marks.has_used_word {
             FileWatch::take_vouch(cx);
         }

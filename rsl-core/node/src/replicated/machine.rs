@@ -7,23 +7,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rsl_core_protocol::format::Unfinished;
-use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::proof::{Print, Witness, caught, proof};
+use super::proof::{caught, proof};
 use super::request::{Head, Kind};
 use super::rules::TooOld;
 use super::streams::Saver;
 use super::submit::Leadership;
+use super::witness::{Witness, warn_of_sharing};
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
-use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, ServiceState};
-
-/// A store takes a digest of this duration a second time when its set becomes idle.
-const QUICK_DIGEST: std::time::Duration = std::time::Duration::from_millis(20);
+use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS_PER_RELEASE: u32 = 128;
@@ -215,6 +213,12 @@ impl<A: Application> Core<A> {
         drop(state);
         callers.release();
         callers.applied(decree);
+        if head.has_records
+            && let Some(witness) = &mut *self.witness.lock()
+        {
+            let decided = service.applied.lock().agreement.decided(decree);
+            decided.into_iter().for_each(|digest| witness.see_digest(digest));
+        }
         if self.is_on_disk() && head.has_records && head.only_records {
             self.keep_covering_digest(host, &service)?;
         }
@@ -232,7 +236,7 @@ impl<A: Application> Core<A> {
             applied
                 .agreement
                 .covering(applied.changed_at, applied.decree)
-                .filter(|_| applied.digest_took <= QUICK_DIGEST)
+                .filter(|_| applied.digest_took <= QUICK_DIGEST && applied.delegated.is_none())
         };
         let still_holds = |record: &DigestRecord| {
             caught(|| self.state.read().application.digest()).is_ok_and(|digest| digest == record.digest)
@@ -307,7 +311,7 @@ impl<A: Application> Core<A> {
         state.answers.publish(applied);
     }
 
-    /// Decides whether this member takes the digest that `decree` asks for, or leaves it out [V7-49].
+    /// Decides whether this member takes the digest that `decree` asks for, delegates it, or leaves it out [V7-49] [V7-65].
     fn due_digest(
         &self,
         decree: Decree,
@@ -317,8 +321,15 @@ impl<A: Application> Core<A> {
     ) -> Option<DueDigest> {
         let has_time = now >= *self.digest_at.lock();
         let applied = &mut *service.applied.lock();
-        let is_due = applied.agreement.needs_digest(decree).unwrap_or(has_time || is_demanded);
-        if self.traits.has_digest && is_due && !service.is_abandoned() {
+        let is_needed = applied.agreement.needs_digest(decree);
+        if is_needed.is_none() && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
+            RareBranch::DigestDelegated.reached();
+            (applied.delegated, applied.ended_check) = (Some(decree), decree);
+            service.has_news.store(true, Ordering::Relaxed);
+            return None;
+        }
+        applied.delegated = None;
+        if self.traits.has_digest && is_needed.unwrap_or(has_time || is_demanded) && !service.is_abandoned() {
             applied.left_out = None;
             return Some(DueDigest { decree, since: now });
         }
@@ -374,21 +385,13 @@ impl<A: Application> Core<A> {
         let (service, version) = (host.service(), self.traits.version);
         service.attach(self.traits);
         *self.saver.lock() = Saver { service: Arc::clone(&service), makes_checkpoints: !self.is_on_disk() };
-        // A state in memory is loaded into a new object, so the old state stays readable meanwhile.
+        let load = |state: &mut State<A>| state.load(from, position, version, host);
         let (clients, mut state) = match &self.create {
-            Some(create) => {
-                self.keep_witness(&service);
-                let mut loaded = State::new(create());
-                let (clients, mut state) = (loaded.load(from, position, version, host)?, self.state.write());
-                let replaced = std::mem::replace(&mut *state, loaded);
-                if let Some(witness) = &mut *self.witness.lock() {
-                    witness.application.get_or_insert(replaced.application);
-                }
-                (clients, state)
-            }
+            Some(create) if service.checks().proves_checkpoints => self.load_beside(&**create, load)?,
+            Some(create) => self.load_instead(&**create, load)?,
             None => {
                 let mut state = self.state.write();
-                (state.load(from, position, version, host)?, state)
+                (load(&mut state)?, state)
             }
         };
         (*self.clients.write(), state.run) = (clients, run);
@@ -398,7 +401,7 @@ impl<A: Application> Core<A> {
         applied.restart(state.decree);
         // The digests of the replaced state say nothing about this one.
         applied.digests.clear();
-        applied.left_out = Some(applied.checked_at);
+        (applied.left_out, applied.delegated) = (Some(applied.checked_at), None);
         applied.agreement = Agreement::new(service.digest_kind());
         let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
         drop(applied);
@@ -411,9 +414,46 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
+    /// Loads into a new object, while the old state stays readable.
+    fn load_beside(
+        &self,
+        create: &dyn Fn() -> A,
+        load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
+    ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
+        self.keep_witness();
+        let mut loaded = State::new(create());
+        self.witness.lock().iter_mut().for_each(|witness| witness.see_new(&loaded.application));
+        let clients = load(&mut loaded)?;
+        let mut state = self.state.write();
+        let replaced = std::mem::replace(&mut *state, loaded);
+        if let Some(witness) = &mut *self.witness.lock() {
+            witness.keep_first(replaced.application);
+        }
+        Ok((clients, state))
+    }
+
+    /// Ends the old state before it loads the new one, for a service that has no memory for two. Reads wait meanwhile, and never see a
+    /// partial state.
+    fn load_instead(
+        &self,
+        create: &dyn Fn() -> A,
+        load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
+    ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
+        let empty = State::new(create());
+        let mut state = self.state.write();
+        *state = empty;
+        match load(&mut state) {
+            Ok(clients) => Ok((clients, state)),
+            Err(error) => {
+                *state = State::new(create());
+                Err(error)
+            }
+        }
+    }
+
     /// Records what the first object saves, before any other object is made. See `Witness`.
-    fn keep_witness(&self, service: &ServiceState) {
-        if self.objects == Objects::OneAtATime || !service.checks().proves_checkpoints {
+    fn keep_witness(&self) {
+        if self.objects == Objects::OneAtATime {
             return;
         }
         self.witness.lock().get_or_insert_with(|| {
@@ -423,7 +463,7 @@ impl<A: Application> Core<A> {
                      reads the log differently (see docs/SERVICES.md#what-the-library-checks)"
                 );
             }
-            Witness { application: None, empty: Print::of(&self.state.read().application, usize::MAX) }
+            Witness::new(&self.state.read().application)
         });
     }
 
@@ -433,15 +473,14 @@ impl<A: Application> Core<A> {
         A: 'static,
     {
         let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
-        if self.witness.lock().as_ref()?.has_changed() {
-            tracing::warn!(
-                see = "docs/SERVICES.md#what-the-library-checks",
-                "this checkpoint gets no proof, because the objects of the state share their data"
-            );
+        let witness = self.witness.lock();
+        let witness = witness.as_ref()?;
+        if witness.has_changed() {
+            warn_of_sharing();
             return None;
         }
         let digest = self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
-        Some(proof(create, digest, self.objects))
+        Some(proof(create, digest, witness.expected_of_new(), self.objects))
     }
 
     /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that

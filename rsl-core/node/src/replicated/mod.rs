@@ -34,6 +34,7 @@ mod rules;
 mod state;
 mod streams;
 mod submit;
+mod witness;
 
 pub use crate::shared::{Basis, DigestRecord, Traits};
 pub use alarm::Alarm;

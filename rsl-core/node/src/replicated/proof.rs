@@ -1,12 +1,11 @@
 //! Proves a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the saved state [V7-59].
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use rsl_core_protocol::wire::Checksum;
-
 use super::machine::Ended;
+use super::witness::{Contents, warn_of_sharing};
 use super::{Application, load_head};
 use crate::execution::Proof;
 
@@ -28,58 +27,21 @@ pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
 }
 
-/// The length and the checksum of what an object saves.
-pub(super) struct Print {
-    length: usize,
-    limit: usize,
-    sum: Checksum,
-}
-
-impl Write for Print {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.length += bytes.len();
-        self.sum.update(bytes);
-        if self.length > self.limit { Err(io::Error::other("it is not empty")) } else { Ok(bytes.len()) }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Print {
-    pub(super) fn of(application: &impl Application, limit: usize) -> Print {
-        let mut print = Print { length: 0, limit, sum: Checksum::new() };
-        // An error is ignored: a save that fails does so in the same way each time, so the results stay comparable.
-        let _ = caught(|| application.save(&mut print));
-        print
-    }
-}
-
-/// The first object of a process, which never gets a checkpoint or a command. If it changes anyway, the objects share their state, and
-/// loading one of them would overwrite the others.
-pub(super) struct Witness<A> {
-    /// `None` while the first object is still the live state, before a loaded object has replaced it.
-    pub(super) application: Option<A>,
-    pub(super) empty: Print,
-}
-
-impl<A: Application> Witness<A> {
-    pub(super) fn has_changed(&self) -> bool {
-        let now = self.application.as_ref().map(|first| Print::of(first, self.empty.length));
-        now.is_some_and(|now| (now.length, now.sum.value()) != (self.empty.length, self.empty.sum.value()))
-    }
-}
-
-/// Makes the proof for a state. `expected` is the state's digest, if it has one.
+/// Makes the proof for a state. `expected` is the state's digest, if it has one. With `empty`, a new object that saves other contents
+/// is not loaded, because it shares its data.
 pub(super) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: Option<u64>,
+    empty: Option<Contents>,
     objects: Objects,
 ) -> Proof {
     let run = move |from: &mut dyn Read| {
         let load = || {
             let (version, mut fresh) = (load_head(from)?.0.version, create());
+            if empty.is_some_and(|empty| !empty.are_those_of(&fresh)) {
+                warn_of_sharing();
+                return Ok(expected);
+            }
             fresh.load(from)?;
             fresh.loaded(version);
             expected.map(|_| fresh.digest()).transpose()

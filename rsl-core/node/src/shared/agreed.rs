@@ -154,6 +154,11 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
+    /// The newest digest that decides, if its decree is not after `now`.
+    pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
+        self.expected.filter(|record| record.decree <= now).map(|record| record.digest)
+    }
+
     /// Whether an older build has objected, and nothing has been decided since.
     pub(crate) const fn is_disputed(&self) -> bool {
         self.objection.is_some()

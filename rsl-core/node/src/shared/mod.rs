@@ -33,7 +33,7 @@ pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};
 pub(crate) use self::history::History;
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};
-pub(crate) use self::service::{Applied, MAX_DIGESTS, MIN_DIGEST_PAUSE};
+pub(crate) use self::service::{Applied, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 pub use self::service::{Checks, ServiceState, Traits};
 pub use self::stored::Stored;
 pub(crate) use self::trail::{SAMPLE_PARTS, Span, Trail, span_of};

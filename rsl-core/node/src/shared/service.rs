@@ -19,6 +19,9 @@ pub(crate) const MAX_DIGESTS: usize = 8;
 /// After a digest, a member leaves further ones out for this many times as long as it took, unless they are demanded.
 pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
 
+/// A digest of at most this duration disturbs no client. The primary takes it too, and a store takes it again when its set becomes idle.
+pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
+
 /// What an application says about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traits {
@@ -73,6 +76,8 @@ pub(crate) struct Applied {
     pub(crate) ended_check: Decree,
     /// The decree whose digest this member has left out, unless it has taken a later one. A digest in progress is not left out.
     pub(crate) left_out: Option<Decree>,
+    /// The last decree whose digest this member has left to the secondaries, unless it has taken a later one [V7-65].
+    pub(crate) delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
     /// The last decree that asked for a digest, and the last one that may have changed the state.
@@ -98,6 +103,11 @@ impl Applied {
         let agreement = &self.agreement;
         let reproduced = if agreement.verdict().is_some() { Decree::ZERO } else { agreement.reproduced };
         (agreement.kind.is_some() && !self.lacks_digest).then_some(reproduced)
+    }
+
+    /// The decree of a delegated digest that the log has no record of yet.
+    pub(crate) fn unrecorded(&self) -> Option<Decree> {
+        self.delegated.filter(|decree| *decree > self.agreement.newest())
     }
 
     /// Begins new checksums after this decree, because this process has not computed the earlier answers.
@@ -129,6 +139,8 @@ pub struct ServiceState {
     pub(crate) lacks_keys: AtomicBool,
     /// There is a new digest, or a checkpoint needs one, so the next turn sends reports at once.
     pub(crate) has_news: AtomicBool,
+    /// As primary, this member leaves digests to the secondaries [V7-65].
+    pub(crate) may_delegate: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
     pub(crate) cannot_agree: AtomicBool,
     /// The commands up to this decree need no check for unknown fields, as the log of this member or of another one says [V7-53].

@@ -78,6 +78,8 @@ pub(super) struct Checkpointing {
     copy_source: Option<SocketAddrV4>,
     /// No copy starts before this time.
     copy_after: Instant,
+    /// The free space on the disk, as last reported.
+    free_space: u64,
     /// When the next time-based checkpoint is due.
     due_at: Option<Instant>,
 }
@@ -112,6 +114,7 @@ impl Checkpointing {
             copy_failures: 0,
             copy_source: None,
             copy_after: now,
+            free_space: u64::MAX,
             due_at,
         }
     }
@@ -280,12 +283,32 @@ impl Checkpointing {
         decree != Decree(1)
     }
 
+    pub(super) const fn set_free_space(&mut self, bytes: u64) {
+        self.free_space = bytes;
+    }
+
+    /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint. Only a disk with room for the next
+    /// checkpoint and a longer log may wait [V7-64].
+    fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
+        let (decree, size) = self.current();
+        cx.settings.spaces_checkpoints
+            && !cx.settings.stores_state
+            && self.free_space / 2 > size
+            && cx.log.len_between(decree.next(), first) < size / 2
+            && decree.next() >= cx.log.renewed_from()
+            && !is_due(self.due_at, cx.now)
+    }
+
     /// When a log file starts after the newest checkpoint, another checkpoint is due: a secondary saves one, a
     /// primary copies one [XFER-29].
     pub(super) fn start_if_due(&mut self, cx: &Context) {
         let Some(first) = cx.log.newest_first_vote() else { return };
         let wanted = self.pending.is_some() || self.copy_at.is_some();
-        if first <= self.current().0.next() || wanted || cx.role == Role::Preparing {
+        if first <= self.current().0.next()
+            || wanted
+            || cx.role == Role::Preparing
+            || self.is_too_early(cx, first)
+        {
             return;
         }
         let at = first.previous();

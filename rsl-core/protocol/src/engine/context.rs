@@ -120,6 +120,8 @@ pub(super) struct Context {
     /// The application's state is older than the checkpoint that points to it. What this replica holds could not restore the set,
     /// so its acknowledgements do not count.
     pub(super) lacks_state: bool,
+    /// The secondaries lag because of a digest that this primary has left to them [V7-65].
+    pub(super) excuses_lag: bool,
     /// It votes and may lead all the same [V7-52].
     pub(super) counts_without_state: bool,
     /// The application's state contradicts the log [V7-58].

@@ -123,6 +123,7 @@ impl Engine {
                 lacks_state,
                 counts_without_state: false,
                 is_refuted: false,
+                excuses_lag: false,
                 passed: disk.executed,
                 executed: disk.executed,
                 log: LogBook::new(disk.logs, log_limit),

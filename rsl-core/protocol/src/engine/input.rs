@@ -167,6 +167,10 @@ pub enum Event {
     Offers(Option<LogRange>),
     /// Whether a primary saves its checkpoints itself, because the others have none that it can use [V7-63].
     SavesItself(bool),
+    /// Whether the secondaries lag because the primary has asked them for a digest. It does not slow the writes for them then [V7-65].
+    ExcusesLag(bool),
+    /// The free space on the disk, in bytes [V7-64].
+    FreeSpace(u64),
 }
 
 /// What the application or the host requests.

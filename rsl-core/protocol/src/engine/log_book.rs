@@ -47,6 +47,8 @@ pub(super) struct LogBook {
     files: VecDeque<LogFileInfo>,
     /// The length at which the next file starts. Randomized for each file [STOR-24].
     limit: u64,
+    /// The newest file that has started because the files before it are damaged.
+    renewed_from: Decree,
     /// The first decree that is served, if the driver continues to serve the files that are dropped here [XFER-54].
     served_from: Option<Decree>,
 }
@@ -61,6 +63,7 @@ impl LogBook {
             pending_len: 0,
             files: files.into(),
             limit,
+            renewed_from: Decree::ZERO,
             served_from: None,
         }
     }
@@ -120,9 +123,13 @@ impl LogBook {
         self.files.back().is_some_and(|file| file.len > self.limit)
     }
 
-    /// The next vote starts another file.
+    /// The next vote starts another file, so that a checkpoint replaces the present ones.
     pub(super) const fn end_file(&mut self) {
         self.limit = 0;
+    }
+
+    pub(super) const fn renewed_from(&self) -> Decree {
+        self.renewed_from
     }
 
     /// The first vote of the newest file, if it has one.
@@ -141,7 +148,9 @@ impl LogBook {
     pub(super) fn rotate(&mut self, name: Decree, limit: u64) {
         assert!(self.may_start(name), "each log file has a higher name than the last");
         self.files.push_back(LogFileInfo { name, votes: None, len: 0 });
-        self.limit = limit;
+        if std::mem::replace(&mut self.limit, limit) == 0 {
+            self.renewed_from = name;
+        }
     }
 
     /// Numbers an append. `before` is what the replica had accepted and promised before this record.

@@ -137,7 +137,7 @@ impl Pace {
             .filter(|(_, known)| works(known))
             .max_by_key(|(_, known)| known.executed);
         let (credit, was_holding) = (self.brake.map_or(0, |brake| brake.credit), self.holds_requests());
-        self.brake = nearest.and_then(|(member, known)| {
+        self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
             let is_near = known.executed >= due;
             // Released at once, the waiting requests would put it far behind again.
             (!is_near || was_holding).then(|| {

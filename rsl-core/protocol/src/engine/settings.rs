@@ -79,6 +79,8 @@ pub struct Parameters {
     pub read_lease: Option<Duration>,
     /// A secondary saves a checkpoint only while no other one does.
     pub saves_in_turn: bool,
+    /// A full log file causes a checkpoint only once the log since the last one has half of its size.
+    pub spaces_checkpoints: bool,
     /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
     pub stores_state: bool,
     /// A new set begins only when all its founders have answered.
@@ -125,6 +127,7 @@ impl Parameters {
             watches_execution: false,
             read_lease: None,
             saves_in_turn: false,
+            spaces_checkpoints: false,
             stores_state: false,
             waits_for_all_founders: false,
             limits: Limits::DEFAULT,

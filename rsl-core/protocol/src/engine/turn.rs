@@ -143,6 +143,8 @@ impl Engine {
             Event::AwaitsIdentity(yes) => self.proposer.await_identity(yes.then_some(self.cx.now)),
             Event::Offers(offered) => self.checkpoints.offer(offered),
             Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
+            Event::ExcusesLag(yes) => self.cx.excuses_lag = yes,
+            Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.

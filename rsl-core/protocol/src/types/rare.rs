@@ -123,6 +123,10 @@ branches! {
     StateTaken,
     /// The members agree to skip a command.
     SkipAgreed,
+    /// A primary leaves a digest to the secondaries.
+    DigestDelegated,
+    /// The secondaries alone have not agreed on a digest.
+    DelegationFailed,
 }
 
 thread_local! {

@@ -496,13 +496,16 @@ impl Answer {
     }
 }
 
+/// The fields that a report has gained since release 1.1.0.
+const LATER_FIELDS: &[&str] = &["state", "digest_took"];
+
 impl Findings {
     fn put(&self, out: &mut BytesMut) {
         self.requests.put(out);
         put_text(&self.differences, out);
         [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
         out.put_u8(self.service.is_some().into());
-        self.service.iter().for_each(|report| report.put_without("state", out));
+        self.service.iter().for_each(|report| report.put_without(LATER_FIELDS, out));
         [self.knows_position, self.is_time_ahead].iter().for_each(|flag| flag.put(out));
         put_text(&self.release, out);
         self.service.iter().filter(|report| report.state.is_some()).for_each(|report| report.state.put(out));
@@ -516,7 +519,7 @@ impl Findings {
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
             service: (reader.u8("presence of a report")? != 0)
-                .then(|| ServiceReport::read_without("state", reader))
+                .then(|| ServiceReport::read_without(LATER_FIELDS, reader))
                 .transpose()?,
             // The answer of 1.0.0 ends here.
             knows_position: Field::read(reader).unwrap_or_default(),

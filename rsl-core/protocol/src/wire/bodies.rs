@@ -173,6 +173,8 @@ bodies! {
         pub failed_proof: Option<Bytes>,
         /// What it knows about its state. Releases before 1.2.0 do not send it.
         pub state: Option<StateReport>,
+        /// How long its last digest has taken [V7-65].
+        pub digest_took: Option<Duration>,
     }
 
     /// The part of a [`ServiceReport`] about the state. It stands inside that body, so it cannot grow [V7-58].

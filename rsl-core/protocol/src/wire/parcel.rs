@@ -115,18 +115,18 @@ macro_rules! bodies {
         }
 
         impl $crate::wire::parcel::Body for $name {
-            fn put_without(&self, left_out: &str, out: &mut bytes::BytesMut) {
-                $(if stringify!($field) != left_out {
+            fn put_without(&self, left_out: &[&str], out: &mut bytes::BytesMut) {
+                $(if !left_out.contains(&stringify!($field)) {
                     $crate::wire::parcel::Field::put(&self.$field, out);
                 })*
             }
 
             fn read_without(
-                left_out: &str,
+                left_out: &[&str],
                 from: &mut $crate::wire::codec::Reader<'_>,
             ) -> Result<Self, $crate::wire::DecodeError> {
                 let mut body = $name::default();
-                $(if stringify!($field) != left_out {
+                $(if !left_out.contains(&stringify!($field)) {
                     body.$field = $crate::wire::parcel::Field::read(from)?;
                 })*
                 Ok(body)
@@ -138,8 +138,8 @@ pub(super) use bodies;
 
 /// A body in the middle of a message. A field that it has gained must travel elsewhere, because earlier releases read on after the others.
 pub(super) trait Body: Sized {
-    fn put_without(&self, left_out: &str, out: &mut BytesMut);
-    fn read_without(left_out: &str, from: &mut Reader<'_>) -> Result<Self, DecodeError>;
+    fn put_without(&self, left_out: &[&str], out: &mut BytesMut);
+    fn read_without(left_out: &[&str], from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
 /// Types that travel as 8 bytes, with their conversions to and from `u64`.

@@ -18,8 +18,8 @@ pub enum Defaults {
 
 impl Defaults {
     /// The switches that are on for a new service and off for a ported one.
-    pub const SWITCHES: [&str; 4] =
-        ["fast_failover", "watch_execution", "save_in_turn", "accept_all_messages"];
+    pub const SWITCHES: [&str; 5] =
+        ["fast_failover", "watch_execution", "save_in_turn", "space_checkpoints", "accept_all_messages"];
 
     /// The settings of the engine, for a member without an id.
     #[must_use]
@@ -98,6 +98,10 @@ impl Plan {
             (self.service.fast_failover, self.service.watches_execution) = (share, share);
             (self.service.saves_in_turn, self.node.accept_all_messages) = (is_new, is_new);
         }
+        self.service.spaces_checkpoints = self
+            .defaults
+            .map_or_else(|| Rng::new(self.seed, 89).chance(500), |defaults| defaults == Defaults::New);
+        self.service.saves_memory = Rng::new(self.seed, 90).chance(200);
         self.other_defaults = rng.chance(150).then(|| rng.pick(&[Defaults::Ported, Defaults::New]));
         self
     }

@@ -17,6 +17,7 @@ pub(crate) struct Service {
     pub(crate) watches_execution: u64,
     pub(crate) lease: Option<Duration>,
     pub(crate) saves_in_turn: bool,
+    pub(crate) spaces_checkpoints: bool,
     /// Checkpoints are written from a snapshot.
     pub(crate) saves_aside: bool,
     /// The application runs on the core of `Replicated`. An application with a state on disk does so even without this flag.
@@ -37,9 +38,17 @@ pub(crate) struct Service {
     /// Whether the objects of the service's factory may share data. That decides where a checkpoint is proved.
     pub(crate) objects: Objects,
     pub(crate) stream_memory: usize,
+    /// The service has turned `prove_checkpoints` off, unless it has bad releases.
+    pub(crate) saves_memory: bool,
     /// The node whose clock is wrong at times.
     pub(crate) bad_clock: Option<usize>,
     pub(crate) incident: Option<Incident>,
+}
+
+impl Service {
+    pub(crate) const fn has_proofs(&self) -> bool {
+        !self.saves_memory || matches!(self.incident, Some(Incident::BadRelease(_)))
+    }
 }
 
 /// A mistake of the service or its operator, which the manual has a procedure for.

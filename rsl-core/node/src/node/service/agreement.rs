@@ -45,7 +45,7 @@ impl Service {
         };
         let missing = applied.left_out.max(unconfirmed).filter(|_| self.rest.has_lasted(MIN_DIGEST_PAUSE));
         let saved = cx.files.current_checkpoint().filter(|_| !cx.state.stored.is_on());
-        saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest())
+        saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())
     }
 
     /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.

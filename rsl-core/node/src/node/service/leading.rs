@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Service;
+use super::rest::ROUTINE_PAUSE;
 use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
@@ -15,9 +16,8 @@ use crate::wire::Announcement;
 
 /// The shortest pause between two requests for a digest.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
-/// The pause after a digest, in multiples of its duration, so that digests take a hundredth of the time.
-const ROUTINE_PAUSE: u32 = 100;
-/// The same while a restarted member waits for a digest. It exceeds the members' own pause, so that none of them leaves that digest out.
+/// The pause after a digest while a restarted member waits for one, in multiples of its duration. It exceeds the members' own pause, so
+/// that none of them leaves the next digest out.
 const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 /// The pause before a version or a record is submitted again. The request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
@@ -109,7 +109,8 @@ impl Service {
             || after.is_some()
             || leading.has_new_process;
         let is_awaited = leading.has_new_process || self.is_unconfirmed;
-        let is_rested = self.rest.has_lasted(if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE });
+        let pause = if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE };
+        let is_rested = self.rest.has_lasted(pause) && self.delegation.has_rested(&applied, pause);
         leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
     }
 
@@ -162,7 +163,11 @@ impl Service {
         cx.state.admission.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
     }
 
-    pub(super) fn demand_check(&self, cx: &Context<impl Consensus>, peers: Peers<'_>) -> Result<(), String> {
+    pub(super) fn demand_check(
+        &mut self,
+        cx: &Context<impl Consensus>,
+        peers: Peers<'_>,
+    ) -> Result<(), String> {
         if !cx.state.service.traits.get().is_some_and(|traits| traits.has_digest) {
             return Err("its application offers no digest".to_owned());
         } else if let Some(member) =
@@ -170,7 +175,9 @@ impl Service {
         {
             return Err(format!("member {member} runs an earlier release, which takes no digests"));
         }
-        self.submit_own(cx, Kind::Check { is_demanded: true }, None).map_err(|why| why.to_string())
+        self.submit_own(cx, Kind::Check { is_demanded: true }, None).map_err(|why| why.to_string())?;
+        self.delegation.suspend(cx);
+        Ok(())
     }
 
     pub(super) fn reset_time(&self, cx: &Context<impl Consensus>, now: Instant) -> Result<(), String> {

@@ -5,6 +5,7 @@
 //! | this one | the reports: when they are sent, and which ones count |
 //! | `recording` | which digest the primary records in the log |
 //! | `agreement` | what waits for a digest in the log |
+//! | `delegation` | when the primary leaves a digest to the secondaries |
 //! | `verdict` | a state that contradicts the log, and an operator's choice of the right one |
 //! | `rollout` | which checkpoints and states pass between different builds |
 //! | `comparison` | which members have other answers or another state |
@@ -15,6 +16,7 @@
 
 mod agreement;
 mod comparison;
+mod delegation;
 mod leading;
 mod recording;
 mod repairs;
@@ -30,6 +32,7 @@ use std::time::Duration;
 
 use self::agreement::Confirmation;
 use self::comparison::Comparison;
+use self::delegation::Delegation;
 use self::leading::Leading;
 use self::repairs::Repairing;
 use self::rest::Rest;
@@ -58,6 +61,8 @@ const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::fr
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
 /// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet frame.
 const ANSWER_SAMPLE_SIZE: usize = 32;
+/// A longer digest of another member counts as this long, so that its multiples cannot overflow.
+const MAX_DIGEST_TIME: Duration = Duration::from_secs(3600);
 /// The maximum number of characters that are sent of the reason for a failed proof.
 const MAX_REASON_CHARS: usize = 400;
 
@@ -135,6 +140,7 @@ pub(super) struct Service {
     /// When the set was last seen serving. Initially the time of the first check.
     served_at: Option<Instant>,
     rest: Rest,
+    delegation: Delegation,
     leading: Leading,
     repairing: Repairing,
     judging: Judging,
@@ -159,6 +165,7 @@ impl Service {
             is_unconfirmed: false,
             served_at: None,
             rest: Rest::default(),
+            delegation: Delegation::default(),
             leading: Leading::default(),
             repairing: Repairing::new(started),
             judging: Judging::default(),
@@ -201,6 +208,7 @@ impl Service {
             ..StateReport::default()
         });
         let readable_through = state.readable_through;
+        report.digest_took = report.digest_took.map(|took| took.min(MAX_DIGEST_TIME));
         let is_bounded = state.digests.is_empty()
             && report.answers.len() <= MAX_CHECKSUMS
             && report.trail.len() <= SAMPLE_PARTS + 2
@@ -249,10 +257,13 @@ impl Service {
             self.find_present(cx, peers, now, environment);
             self.watch_clocks(cx, peers, now);
             self.watch_releases(cx, peers);
-            self.rest.update(&cx.state.service.applied.lock(), now);
+            let applied = cx.state.service.applied.lock();
+            self.rest.update(applied.digest_count, applied.digest_took, now);
+            drop(applied);
             self.watch_verdict(cx, now);
             self.watch_rollout(cx);
             self.watch_confirmation(cx, peers, now);
+            self.watch_delegation(cx, now);
             self.watch_versions(cx, peers);
             self.note_failed_saves(cx);
             restart = self.watch_repairs(cx, now, is_periodic);
@@ -373,6 +384,7 @@ impl Service {
         let executes = !cx.state.progress.lacks_state() && !cx.state.differs();
         report.reproduced = applied.reproduced().map(|decree| if executes { decree } else { Decree::ZERO });
         report.wants_digest_after = self.wanted_digest(cx, &applied).filter(|_| executes);
+        report.digest_took = Some(applied.digest_took);
         let is_sound = report.state.insert(self.state_report(cx, &applied)).is_sound;
         let shortened = |why: &String| why.chars().take(MAX_REASON_CHARS).collect::<String>().into();
         report.failed_proof = shared.failed_save.lock().as_ref().map(shortened);

@@ -1,14 +1,16 @@
-//! The time since this member's last digest, in multiples of that digest's duration. It keeps slow digests rare [V7-49].
+//! The time since the last digest, in multiples of that digest's duration. It keeps slow digests rare [V7-49].
 
 use std::time::Duration;
 
-use crate::shared::Applied;
 use crate::types::Instant;
+
+/// The pause after a digest, in multiples of its duration, so that digests take a hundredth of the time.
+pub(super) const ROUTINE_PAUSE: u32 = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Rest {
     /// The number of the last digest, how long it took, and when the loop noticed its end.
-    count: u64,
+    number: u64,
     took: Duration,
     since: Instant,
     /// The time of the last update.
@@ -16,11 +18,12 @@ pub(super) struct Rest {
 }
 
 impl Rest {
-    pub(super) const fn update(&mut self, applied: &Applied, now: Instant) {
-        if self.count != applied.digest_count {
-            (self.count, self.took, self.since) = (applied.digest_count, applied.digest_took, now);
+    /// A higher `number` means a later digest.
+    pub(super) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
+        if number > self.number {
+            (self.number, self.since) = (number, now);
         }
-        self.now = now;
+        (self.took, self.now) = (took, now);
     }
 
     /// Whether the last digest has been over for `times` as long as it took.

@@ -71,6 +71,27 @@ fn a_secondary_saves_when_its_log_is_full() {
     assert_eq!(status.log_range.min_decree_in_log, Decree(7));
 }
 
+/// A new service writes at most two bytes of checkpoints for each byte of log, unless a checkpoint is due by time, replaces damaged
+/// files, or frees a tight disk. A ported one saves after each log file [V7-64].
+#[test]
+fn checkpoints_are_spaced_by_their_size() {
+    let second_save = |spaces_checkpoints, disturb: fn(&mut TestReplica)| {
+        let max_checkpoint_interval = Duration::from_secs(100);
+        let mut replica =
+            small_logs(Parameters { spaces_checkpoints, max_checkpoint_interval, ..settings(1) });
+        (6..=7).for_each(|decree| accept(&mut replica, decree));
+        replica.give(vec![Event::Saved(SaveOutcome::Done { decree: Decree(6), size: 10 * 1024 })]);
+        disturb(&mut replica);
+        (8..=20).for_each(|decree| accept(&mut replica, decree));
+        saves(&replica)[1].at
+    };
+    assert_eq!(second_save(true, |_| {}), Decree(11), "five records of 1 KiB");
+    assert_eq!(second_save(true, |replica| replica.give(vec![Event::FreeSpace(19 * 1024)])), Decree(7));
+    assert_eq!(second_save(false, |_| {}), Decree(7));
+    assert_eq!(second_save(true, |replica| replica.give(vec![Event::FilesDamaged])), Decree(7));
+    assert_eq!(second_save(true, |replica| replica.now = replica.now + Duration::from_secs(121)), Decree(7));
+}
+
 /// The next vote has to be durable before the save starts [XFER-34] [PROTO-29].
 #[test]
 fn a_save_waits_for_the_next_vote() {

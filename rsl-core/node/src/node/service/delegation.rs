@@ -1,0 +1,155 @@
+//! Lets the primary leave a slow digest to the secondaries, so that no writer waits for it [V7-65].
+
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Service;
+use super::recording::digest_kind;
+use super::rest::{ROUTINE_PAUSE, Rest};
+use crate::engine::{Consensus, Event};
+use crate::node::context::Context;
+use crate::shared::{Applied, QUICK_DIGEST};
+use crate::types::{Decree, Instant, RareBranch};
+use crate::wire::ServiceReport;
+
+/// The secondaries get this many times the duration of their last digest to take the next one and to catch up again.
+const CATCH_UP: u32 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Delegation {
+    /// The time since the last digest of the other voters.
+    rest: Rest,
+    /// The decree of the last delegated digest, and when the loop noticed it.
+    last: Option<(Decree, Instant)>,
+    /// Since when the delegated digests have led to no record, and the newest record at that time.
+    unrecorded: Option<(Instant, Decree)>,
+    /// An operator waits for this member's own digest after this decree.
+    ordered_after: Option<Decree>,
+    /// The delegated digest that this member has to make up for with a later one.
+    owed: Option<Decree>,
+    /// What the engine was told last.
+    excuses_lag: bool,
+}
+
+impl Delegation {
+    pub(super) const fn owed(&self) -> Option<Decree> {
+        self.owed
+    }
+
+    /// Whether the other voters have finished a delegated digest, and have rested for `times` as long as it took.
+    pub(super) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
+        applied.delegated.is_none() || (applied.unrecorded().is_none() && self.rest.has_lasted(times))
+    }
+
+    /// Makes this member take the next digest itself.
+    pub(super) fn suspend(&mut self, cx: &Context<impl Consensus>) {
+        self.ordered_after = Some(cx.core.accepted());
+        cx.state.service.may_delegate.store(false, Ordering::Relaxed);
+    }
+}
+
+/// The most voters that can still have the same digest of a decree.
+fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize {
+    let digest_of = |report: &&ServiceReport| {
+        report.digests.iter().find(|(at, _)| Some(*at) == decree).map(|(_, digest)| *digest)
+    };
+    let taken: Vec<u64> = voters.iter().filter_map(digest_of).collect();
+    let equal = taken.iter().map(|one| taken.iter().filter(|other| *other == one).count()).max();
+    voters.len() - taken.len() + equal.unwrap_or(0)
+}
+
+impl Service {
+    /// The other voters that are sound, and run the same build as this member.
+    fn delegates(&self, cx: &Context<impl Consensus>) -> Vec<&ServiceReport> {
+        let is_able = |report: &&ServiceReport| {
+            report.digest_took.is_some()
+                && digest_kind(report) == cx.state.service.digest_kind()
+                && report
+                    .state
+                    .as_ref()
+                    .is_some_and(|state| state.is_sound && state.applied_by <= report.version)
+        };
+        cx.members.voters().filter_map(|node| self.report_of(node.id)).filter(is_able).collect()
+    }
+
+    /// Whether something waits for this member's own digest, or its state is in doubt.
+    fn needs_own_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> bool {
+        let agreement = &applied.agreement;
+        let is_upgrading = agreement.kind.is_none_or(|kind| kind.version != applied.rules.version);
+        let has_choice = self.judging.wanted_digest().is_some()
+            || cx.members.voters().filter_map(|node| self.state_of(node.id)).any(|state| state.is_chosen);
+        let is_in_doubt = self.is_unconfirmed
+            || applied.left_out.is_some()
+            || agreement.is_disputed()
+            || agreement.verdict().is_some()
+            || self.comparison.has_differences();
+        let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
+        is_upgrading
+            || has_choice
+            || is_in_doubt
+            || holds_checkpoint
+            || self.delegation.ordered_after.is_some()
+    }
+
+    /// Decides whether this member would delegate the next digest as primary, and whether it has to make up for the last one.
+    pub(super) fn watch_delegation(&mut self, cx: &mut Context<impl Consensus>, now: Instant) {
+        let shared = &cx.state.service;
+        let applied = shared.applied.lock();
+        let newest_own = applied.digests.back().map(|(decree, _)| *decree);
+        self.delegation.ordered_after.take_if(|after| newest_own > Some(*after));
+        let needs_own = self.needs_own_digest(cx, &applied);
+        let (delegates, unrecorded) = (self.delegates(cx), applied.unrecorded());
+        let can_agree = largest_agreement(&delegates, unrecorded) > cx.members.voters().count() / 2;
+        let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
+        let newest = delegates.iter().filter_map(|report| Some(report.digests.last()?.0)).max();
+
+        let delegation = &mut self.delegation;
+        delegation.rest.update(newest.unwrap_or_default().0, took, now);
+        if delegation.last.map(|(decree, _)| decree) != applied.delegated {
+            delegation.last = applied.delegated.map(|decree| (decree, now));
+        }
+        let recorded = applied.agreement.newest();
+        let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
+        delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
+        // A secondary may hang. Without a limit, the checkpoints of the others would wait for ever.
+        let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
+        let has_failed = unrecorded.is_some() && (!can_agree || waited >= took * ROUTINE_PAUSE);
+        let is_owed = needs_own || has_failed || !cx.state.admission.is_open();
+        let owed = applied.delegated.filter(|_| is_owed);
+        if mem::replace(&mut delegation.owed, owed).is_none() && has_failed {
+            RareBranch::DelegationFailed.reached();
+        }
+        let may_delegate = can_agree && took > QUICK_DIGEST && !needs_own && !has_failed;
+        shared.may_delegate.store(may_delegate, Ordering::Relaxed);
+        drop(applied);
+
+        let excuses_lag = delegation.last.is_some_and(|(_, since)| now.since(since) < took * CATCH_UP);
+        if mem::replace(&mut delegation.excuses_lag, excuses_lag) != excuses_lag {
+            cx.events.insert(0, Event::ExcusesLag(excuses_lag));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [V7-65]
+    #[test]
+    fn a_voter_without_the_digest_may_still_join_any_other() {
+        let largest = |digests: &[Option<u64>]| {
+            let report = |digest: &Option<u64>| {
+                let mut report = ServiceReport::default();
+                report.digests.extend([(Decree(1), 9)].into_iter().chain(digest.map(|it| (Decree(5), it))));
+                report
+            };
+            let reports: Vec<ServiceReport> = digests.iter().map(report).collect();
+            largest_agreement(&Vec::from_iter(&reports), Some(Decree(5)))
+        };
+        assert_eq!(largest(&[None, None]), 2);
+        assert_eq!(largest(&[Some(7), None]), 2);
+        assert_eq!(largest(&[Some(7), Some(8)]), 1);
+        assert_eq!(largest(&[Some(7), Some(8), Some(8), None]), 3);
+    }
+}

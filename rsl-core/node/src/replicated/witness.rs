@@ -1,0 +1,111 @@
+//! Notices that the objects of a factory share their data. A proof would then overwrite the state that executes [V7-59].
+
+use std::io::{self, Write};
+
+use rsl_core_protocol::wire::Checksum;
+
+use super::Application;
+use super::proof::caught;
+
+/// A witness that saves fewer bytes stays, because it costs little and also notices data that is shared only later.
+const MIN_COSTLY_LEN: usize = 1 << 20;
+
+/// The length and the checksum of what an object saves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Contents {
+    length: usize,
+    sum: u64,
+}
+
+struct Measuring {
+    length: usize,
+    limit: usize,
+    sum: Checksum,
+}
+
+impl Write for Measuring {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.length += bytes.len();
+        self.sum.update(bytes);
+        if self.length > self.limit { Err(io::Error::other("it is not empty")) } else { Ok(bytes.len()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Contents {
+    fn of(application: &impl Application, limit: usize) -> Contents {
+        let mut into = Measuring { length: 0, limit, sum: Checksum::new() };
+        // An error is ignored: a save that fails does so in the same way each time, so the results stay comparable.
+        let _ = caught(|| application.save(&mut into));
+        Contents { length: into.length, sum: into.sum.value() }
+    }
+
+    pub(super) fn are_those_of(self, application: &impl Application) -> bool {
+        Contents::of(application, self.length) == self
+    }
+}
+
+/// The first object of a process, which never gets a checkpoint or a command. If it changes anyway, the objects share their state.
+pub(super) struct Witness<A> {
+    empty: Contents,
+    stage: Stage<A>,
+}
+
+enum Stage<A> {
+    /// The first object is still the live state. The value is its digest, if the object may end later.
+    Live(Option<u64>),
+    Kept(A, Option<u64>),
+    /// The state has changed without the first object. The new object of each proof is checked in its place.
+    Ended,
+}
+
+impl<A: Application> Witness<A> {
+    /// Call it before a second object is made.
+    pub(super) fn new(first: &A) -> Witness<A> {
+        Witness { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
+    }
+
+    /// Looks at a new object before it is loaded. Only if new objects are alike can they replace the first one.
+    pub(super) fn see_new(&mut self, new: &A) {
+        if let Stage::Live(digest) = &mut self.stage {
+            let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
+            *digest = may_end.then(|| caught(|| new.digest()).ok()).flatten();
+        }
+    }
+
+    /// Takes the object that a load has replaced, and keeps it if it is the first one.
+    pub(super) fn keep_first(&mut self, replaced: A) {
+        if let Stage::Live(digest) = self.stage {
+            self.stage = Stage::Kept(replaced, digest);
+        }
+    }
+
+    /// Ends a costly first object once the state, which has this digest, has changed without it.
+    pub(super) fn see_digest(&mut self, of_state: u64) {
+        if let Stage::Kept(first, digest) = &mut self.stage
+            && digest.take_if(|empty| *empty != of_state).is_some()
+            && self.empty.are_those_of(first)
+        {
+            self.stage = Stage::Ended;
+        }
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        matches!(&self.stage, Stage::Kept(first, _) if !self.empty.are_those_of(first))
+    }
+
+    /// What the new object of a proof must save, if the first object has ended.
+    pub(super) fn expected_of_new(&self) -> Option<Contents> {
+        matches!(self.stage, Stage::Ended).then_some(self.empty)
+    }
+}
+
+pub(super) fn warn_of_sharing() {
+    tracing::warn!(
+        see = "docs/SERVICES.md#what-the-library-checks",
+        "this checkpoint gets no proof, because the objects of the state share their data"
+    );
+}
