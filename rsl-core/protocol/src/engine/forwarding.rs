@@ -1,9 +1,13 @@
-//! Requests at any member. They go to the primary in numbered batches, and end here, when this replica executes them.
+//! Forwarding lets any member take requests. The member sends them to the primary in numbered batches, and answers each
+//! request when it executes that request itself.
 //!
-//! A primary [takes](super::proposer) each batch once, and says where it has put it. When its term ends first, this replica waits
-//! until nothing of that term can be chosen any more. A request whose bytes have not passed by then was not executed, and goes to
-//! the next primary. Of any other one the outcome is unknown: the same bytes may have come from somebody else. A primary that gives up
-//! its leadership says which batches it has not proposed, so nothing is unknown then.
+//! The primary [takes](super::proposer) each batch once, and tells the sender in which decree it has placed the batch.
+//! If the term ends before that decree passes, the sender waits until no proposal of the term can be chosen any more. A
+//! request whose bytes have not passed by then was not executed, and goes to the next primary. If its bytes have
+//! passed, the outcome is unknown, because another caller may have submitted the same bytes.
+//!
+//! A primary that gives up its leadership tells each sender which batches it has not proposed. Those batches go to the
+//! next primary without any doubt about their outcome.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,66 +25,69 @@ use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{BatchId, Forward, Named, Placement, Vote, checksum};
 
-/// The shortest time between two searches for requests whose time is over.
+/// The shortest time between two searches for expired requests.
 const SWEEP: Duration = Duration::from_millis(5);
 
 /// A request for the primary, whichever member that is.
 #[derive(Debug)]
 pub struct Write {
-    /// At least one byte, and within the message limit.
+    /// The request. It has at least one byte, and is within the message limit.
     pub payload: Bytes,
-    /// It ends in an execution here, or in [`Output::returned`](super::Output::returned).
+    /// The token comes back when this replica executes the request, or else in
+    /// [`Output::returned`](super::Output::returned).
     pub token: RequestToken,
-    /// The caller waits no longer.
+    /// When the caller stops waiting for an answer.
     pub until: Instant,
 }
 
 /// Why a [`Write`] has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// No primary has taken it in time. It is never executed.
+    /// No primary has taken the request in time. It is never executed.
     NotTaken,
-    /// The primary had no room for it. It is never executed.
+    /// The primary had no room for the request. It is never executed.
     Busy,
-    /// It may have been executed, or may still be.
+    /// The request may have been executed, or may still be executed.
     Unknown,
 }
 
 #[derive(Debug)]
 struct Batch {
-    /// `None`: the caller has given up.
+    /// The requests of the batch. An entry is `None` once its caller has given up.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
-    /// One for each payload.
+    /// The checksum of each payload.
     checksums: Vec<u64>,
-    /// What had passed here when it left.
+    /// The last decree that had passed at this replica when the batch was first sent.
     after: Decree,
-    /// Whether the primary is known to have it.
+    /// Whether the primary is known to have received the batch.
     has_arrived: bool,
-    /// Its decree, and the index of its first request there.
+    /// The decree in which the primary has placed the batch, and the index of the batch's first request in that decree.
     place: Option<(Decree, usize)>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Forwarder {
-    /// No primary has these.
+    /// The requests that wait to be sent to a primary.
     waiting: VecDeque<Write>,
     /// The batches of `term`, by number.
     sent: BTreeMap<u64, Batch>,
     term: Term,
     last: u64,
-    /// The primary of this term has said that it takes no more.
+    /// The term whose primary has said that it takes no more batches.
     ended: Option<Term>,
     resend_at: Instant,
-    /// For the checksum of each sent request: how many have it, and the last decree that had it for an unknown caller. Other bytes
-    /// with the same checksum can only make an outcome unknown.
+    /// Maps the checksum of each sent request to two values: how many sent requests have that checksum, and the last
+    /// passed decree in which an unknown caller's request had it. A collision of checksums is safe, because it can only
+    /// make an outcome unknown.
     sightings: BTreeMap<u64, (usize, Decree)>,
-    /// Votes up to this decree may have come from a log, under another ballot than their proposer's.
+    /// Votes up to this decree may have been fetched from another member's log, so their ballot may not be their
+    /// proposer's.
     learned: Decree,
-    /// No request's time is over before.
+    /// No request expires before this time.
     expires_at: Option<Instant>,
     returned: Vec<(Write, Fate)>,
-    /// Requests have come since the last turn.
+    /// Whether new requests have arrived since the last turn.
     has_news: bool,
 }
 
@@ -95,7 +102,7 @@ impl Forwarder {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
-    /// Forgets a batch. Returns its requests, each with whether its bytes have passed.
+    /// Forgets a batch. Returns each of its requests, and whether the same bytes have passed since the batch was sent.
     fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
         let was_seen = |checksum: u64| {
@@ -114,7 +121,7 @@ impl Forwarder {
         self.returned.extend(writes.map(|write| (write, fate)));
     }
 
-    /// Ends the requests whose time is over at `now`.
+    /// Returns the requests that have expired at `now` to their callers.
     fn expire(&mut self, now: Instant) {
         let is_late = |write: &Write| write.until <= now;
         let (late, waiting): (VecDeque<_>, _) = mem::take(&mut self.waiting).into_iter().partition(is_late);
@@ -127,7 +134,8 @@ impl Forwarder {
         self.expires_at = left.map(|write| write.until.max(now + SWEEP)).min();
     }
 
-    /// The primary takes batches in order, so one that has not arrived stays although nobody waits for it.
+    /// Forgets the batches whose callers have all given up. A batch that has not reached the primary stays, because the
+    /// primary takes batches only in order.
     fn forget_abandoned(&mut self) {
         let is_over = |batch: &Batch| batch.has_arrived && batch.writes.iter().all(Option::is_none);
         let over: Vec<u64> =
@@ -135,7 +143,8 @@ impl Forwarder {
         over.into_iter().for_each(|number| drop(self.remove(number)));
     }
 
-    /// Ends the batches whose place was lost on its way here, once the bytes of one of their requests have passed.
+    /// Gives up the batches whose `ForwardPlaced` message was lost, once the bytes of one of their requests have
+    /// passed. Their outcome is unknown.
     fn give_up_unplaced(&mut self) {
         let has_passed =
             |batch: &Batch| batch.checksums.iter().any(|checksum| self.sightings[checksum].1 > batch.after);
@@ -145,7 +154,7 @@ impl Forwarder {
         lost.into_iter().for_each(|number| self.give_back(number, Fate::Unknown));
     }
 
-    /// The batches that the primary may lack.
+    /// The numbers of the batches that the primary may not have received, newest first.
     fn open(&self) -> impl Iterator<Item = u64> + '_ {
         self.sent.iter().rev().take_while(|(_, batch)| !batch.has_arrived).map(|(number, _)| *number)
     }
@@ -159,7 +168,7 @@ impl Forwarder {
         earlier.for_each(|(_, batch)| batch.has_arrived = true);
     }
 
-    /// The connection to the primary has ended, so the batches that it may lack are due again.
+    /// The connection to the primary has ended, so the unconfirmed batches have to be sent again at once.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.resend_at = cx.now;
     }
@@ -172,13 +181,14 @@ impl Forwarder {
         returned.append(&mut self.returned);
     }
 
-    /// Fetched votes pass while they are taken, so they count as learned beforehand.
+    /// Raises `learned` above all of `records`. This comes first, because fetched votes can pass while the engine
+    /// accepts them.
     pub(super) fn before_learning(&mut self, records: &[Record]) {
         let newest = records.iter().map(|record| record.position().decree.next()).max();
         self.learned = self.learned.max(newest.unwrap_or_default());
     }
 
-    /// Only the votes that were taken remain learned.
+    /// Lowers `learned` to the newest vote that the engine has in fact accepted.
     pub(super) fn after_learning(&mut self, cx: &Context) {
         self.learned = self.learned.min(cx.accepted.decree());
     }
@@ -197,7 +207,8 @@ impl Forwarder {
         [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
     }
 
-    /// Whether the rest of the last turn has made room for requests, or has ended a term.
+    /// Whether `run` has work again, because a later step of the last turn has made room for a batch or has settled the
+    /// old term.
     pub(super) fn can_continue(
         &self,
         cx: &Context,
@@ -256,7 +267,7 @@ impl Forwarder {
         self.term == cx.term() && self.ended != Some(self.term) && can_forward(cx, proposer, subscription)
     }
 
-    /// Keeps the requests of the batches after `last` for the next primary.
+    /// Queues the requests of the batches with a number above `last` again, for the next primary.
     fn take_back(&mut self, last: u64) {
         while let Some(number) = self.sent.keys().next_back().copied().filter(|number| *number > last) {
             RareBranch::ForwardTakenBack.reached();
@@ -265,8 +276,8 @@ impl Forwarder {
         }
     }
 
-    /// Whether nothing that was sent in an earlier term can still be chosen. A change of the members is the last decree of its
-    /// configuration.
+    /// Whether no batch of the earlier term can still be chosen. A later configuration proves that, because a change of
+    /// the members is the last decree of its configuration.
     fn is_term_settled(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
         self.sent.is_empty()
             || cx.configuration.number > self.term.configuration
@@ -333,7 +344,7 @@ impl Forwarder {
         }
     }
 
-    /// Handles what the primary of the present term says about batches.
+    /// Handles a message in which the primary of the present term reports on forwarded batches.
     pub(super) fn on_receipt(&mut self, cx: &Context, receipt: Named) {
         let (run, is_current) = (cx.run, self.term == cx.term());
         match receipt {
@@ -368,7 +379,7 @@ impl Forwarder {
         self.resend_at = cx.now + cx.election_delay;
     }
 
-    /// Puts the tokens of this replica's forwarded requests among those of a vote that passes.
+    /// Finds this replica's forwarded requests in a vote that passes, and puts their tokens into `tokens`.
     pub(super) fn claim_requests(&mut self, cx: &Context, vote: &Vote, tokens: &mut Vec<RequestToken>) {
         let decree = vote.decree();
         if self.sent.is_empty() {
@@ -384,7 +395,7 @@ impl Forwarder {
             let payloads = &self.sent[&number].payloads;
             if requests.get(first..first.saturating_add(payloads.len())).is_none_or(|there| payloads != there)
             {
-                // Another primary has used the decree. The end of the term settles the rest.
+                // Another primary has used this decree for other requests. `close_term` decides the fate of the batch.
             } else if is_proposal {
                 for (token, (write, _)) in tokens[first..].iter_mut().zip(self.remove(number)) {
                     *token = write.map_or(RequestToken::OTHER, |write| write.token);
@@ -406,7 +417,7 @@ impl Forwarder {
     }
 }
 
-/// The fence of the present term, as soon as its primary takes forwarded requests.
+/// The fence of the present term. It is known as soon as the primary of that term takes forwarded requests.
 fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
     proposer.fence(cx).or_else(|| {
         subscription
@@ -416,8 +427,9 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
     })
 }
 
-/// Whether there is a primary to send to. One whose connection has closed, or whose heartbeats have ended, may be dead or stalled.
-/// The outcome would stay open for long, and long batches would pass for its signs of life.
+/// Whether there is a live primary to forward requests to. A primary whose connection has closed, or whose heartbeats
+/// have ended, may be dead or stalled. Requests sent to it would wait long for their outcome, and this replica would
+/// mistake the traffic of its own long batches for a sign that the primary lives.
 fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
     let is_heard =
         subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay);

@@ -1,8 +1,10 @@
-//! Leadership goes to a named member: the primary proposes no request until that member has every vote, and then tells it to start
-//! an election. The election is an ordinary one, so nothing here can affect what is chosen.
+//! Handover: the primary transfers its leadership to a named member, the successor. The primary holds back requests
+//! until the successor has every vote, and then tells the successor to start an election. The election is an ordinary
+//! one, so a handover cannot affect what is chosen.
 //!
-//! A primary also hands over to itself, when a member refuses its votes because of a higher promise. It first gets one more vote chosen.
-//! That proves that the owner of the promise has not won, so the new ballot deposes nobody.
+//! A primary also hands over to itself when a member refuses its votes because of a higher promise: it *outbids* that
+//! promise with a new ballot. The primary first gets one more vote chosen. That vote proves that the owner of the
+//! promised ballot has not won, so the new ballot deposes no other primary.
 
 use std::time::Duration;
 
@@ -17,43 +19,49 @@ use crate::wire::{Named, checksum};
 
 /// The longest time for which requests wait for a successor.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest pause between two higher ballots, in election delays.
+/// The longest pause before a primary outbids a promise again, in election delays.
 const LONGEST_PAUSE: u32 = 8;
-/// A preferred member asks for leadership when it has followed one primary for this long, and again after each further minute.
+/// A preferred member asks for leadership when it has followed one primary for this long. If the request has no effect,
+/// the member asks again after `ASK_AGAIN`.
 const STEADY: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(60);
-/// A request may hold up the clients, so a member that is preferred only by its hash doubles the pause with each one, up to this.
+/// The longest pause between two requests for leadership by the member that `spread_primary` picks. That member doubles
+/// the pause after each request, because a handover may delay the clients.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// The member that an operator has named since the last turn.
+    /// The successor that an operator, or a primary that falls behind, has named since the last turn.
     wanted: Option<MemberId>,
     successor: Option<Successor>,
-    /// This primary prepares again as soon as its votes are chosen.
+    /// Whether this primary sends a Prepare with a higher ballot as soon as its votes in flight are chosen.
     outbids: bool,
-    /// A member may report wrongly, so each new term first serves for a pause. That doubles while the refusals continue.
+    /// The earliest time to outbid again. A member's refusal may be wrong, so the primary first serves for `pause` in
+    /// each new term. The pause doubles while the refusals continue.
     outbids_after: Instant,
     pause: Duration,
-    /// A vote has to follow, even an empty one.
+    /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
-    /// When this replica next asks for leadership, if its settings prefer it.
+    /// When this replica next asks for leadership, if it is a preferred member.
     asks_at: Option<Instant>,
-    /// When it has last asked because of its hash, and the pause after that.
+    /// When this replica last asked for leadership because `spread_primary` picks it, and the pause before it may ask
+    /// again.
     asked: Option<(Instant, Duration)>,
-    /// When an operator had it take over, as long as that election or the term from it lasts.
+    /// When this replica was told to take over on an operator's order. It stays set during that election and the
+    /// resulting term.
     named_at: Option<Instant>,
-    /// The member that the primary of this term has named when it gave up its leadership.
+    /// A term, and the successor that its primary named when it gave up its leadership.
     heir: Option<(Term, MemberId)>,
 }
 
-/// The voting member with the highest hash. The members of each set have their own addresses, so the sets choose independently. A
-/// change of the members moves the choice only to a member that joins, or from one that leaves.
+/// The member that should lead when primaries are spread over machines: the voter with the highest hash of its id and
+/// address. The members of each set have their own addresses, so different sets choose independently. A change of the
+/// members alters the choice only if the chosen member leaves, or if a new member has a higher hash.
 pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
     let hash = |node: &&Node| {
         let entry =
             [node.id.as_bytes(), &node.ip.octets(), &node.rsl_port.to_le_bytes(), &node.host_name].concat();
-        // A checksum alone is linear, so similar sets would choose alike.
+        // A checksum alone is linear, so sets with similar addresses would make the same choice.
         (Prng::new(checksum(&entry)).next_u64(), node.id)
     };
     members.voters().max_by_key(hash).map(|node| node.id)
@@ -67,7 +75,7 @@ fn is_spread_primary(cx: &Context) -> bool {
 struct Successor {
     member: MemberId,
     until: Instant,
-    /// The newest vote when it was last told to take over.
+    /// The primary's newest vote when it last told the successor to take over.
     told: Option<Position>,
 }
 
@@ -109,8 +117,8 @@ impl Handover {
         self.heir = Some((cx.term(), member));
     }
 
-    /// How long this replica leaves the election to the member that its primary has named. Candidates that stand at the same moment
-    /// can keep each other waiting [V7-57].
+    /// How long this replica waits, so that the successor whom its primary has named can win the election. Candidates
+    /// that start at the same moment can delay each other [V7-57].
     pub(super) fn head_start(&self, cx: &Context) -> Option<Duration> {
         let (_, heir) = self
             .heir
@@ -118,13 +126,15 @@ impl Handover {
         Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(heir))
     }
 
-    /// The primary has told this replica to take over. Unless spreading explains that, an operator has wanted it.
+    /// The primary has told this replica to take over. That counts as an operator's order, unless `spread_primary`
+    /// picks this replica.
     pub(super) fn on_named(&mut self, cx: &Context) {
         self.named_at = Some(cx.now).filter(|_| !is_spread_primary(cx));
     }
 
-    /// Whether this primary hands over to a member that says that it is preferred. Spreading does not undo a transfer, and two
-    /// members that both take themselves for preferred do not alternate.
+    /// Whether this primary hands over to a member that claims to be preferred. A primary that is preferred itself
+    /// stays, so that two such members do not alternate. A primary that an operator has named stays too, so that
+    /// spreading does not undo the transfer.
     pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
         let stays = cx.settings.spreads_primaries && (self.named_at.is_some() || is_spread_primary(cx));
         !cx.settings.prefers_to_lead && !stays
@@ -172,17 +182,18 @@ impl Handover {
         begins
     }
 
-    /// The first vote of a term is chosen.
+    /// Starts the pause before the next outbidding, when the first vote of a term is chosen.
     pub(super) fn on_established(&mut self, cx: &Context) {
         self.outbids_after = cx.now + self.pause;
     }
 
-    /// Whether the higher ballot is due.
+    /// Whether the primary may now send its Prepare with the higher ballot.
     pub(super) fn may_outbid(&self, proposer: &Proposer) -> bool {
         self.outbids && !self.needs_vote && !proposer.has_votes_in_flight()
     }
 
-    /// A preferred secondary asks for leadership; a primary tells its successor to take over, or gives up.
+    /// Takes the next step: a preferred secondary asks for leadership, and a primary tells its successor to take over
+    /// or abandons the handover.
     pub(super) fn advance(
         &mut self,
         cx: &Context,
@@ -196,13 +207,13 @@ impl Handover {
                 self.ask_if_preferred(cx, out, checkpoints);
             }
         }
-        // No empty vote follows the last request, so the queue would wait for ever.
+        // A draining primary proposes no empty vote. Outbidding needs one, and would hold the queued requests for ever.
         self.outbids &= !proposer.is_draining();
         let Some(successor) = &mut self.successor else { return };
         let (member, newest) = (successor.member, cx.accepted.position());
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
         if cx.now >= successor.until {
-            // The request may still be on its way, and the next vote voids it.
+            // The `TakeOver` message may still be on its way. The next vote makes that message void.
             (self.successor, self.needs_vote) = (None, true);
             tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");
         } else if !proposer.has_votes_in_flight()
