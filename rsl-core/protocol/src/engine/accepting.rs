@@ -43,7 +43,7 @@ impl Engine {
             let current = self.cx.accepted.position();
             let place = self.window.place_of(&self.cx, &vote);
             if place == Place::Known {
-                // The newest one is acknowledged again.
+                // The log has this vote already, so the replica acknowledges its newest vote again.
                 unanswered = Some(from);
             } else if place == Place::Old {
                 if position.ballot < self.cx.promised || position.decree.next() < current.decree {
@@ -74,8 +74,9 @@ impl Engine {
                 {
                     self.stand_after_relinquish();
                 }
-                // The others serve only what their disks have. A replica that is quicker than those would never get this vote
-                // from them, and would always be one behind. The vote is dropped if fetching has not closed the gap.
+                // The other members serve only the votes that are on their disks. A replica that is quicker than those
+                // disks could never fetch this vote, and would always be one vote behind. So it keeps the vote once,
+                // and drops it if fetching has not closed the gap.
                 if !was_kept {
                     batch.push_front(CachedVote { from, at, vote, was_kept: true });
                     self.acceptor.keep_cached_votes(batch);
@@ -94,16 +95,17 @@ impl Engine {
         }
     }
 
-    /// The replica accepts and proposes no vote until its log has caught up. Otherwise the waiting records
-    /// would fill the memory, or a checkpoint that is due would never find the vote after its state durable
-    /// [XFER-34].
+    /// Whether the replica has to wait for its log before it accepts or proposes another vote. Otherwise the waiting
+    /// records would fill the memory, or a due checkpoint would wait for ever for the vote after its state to become
+    /// durable [XFER-34].
     pub(super) fn has_log_backlog(&self) -> bool {
         self.cx.log.pending_len() > self.cx.settings.max_cache_len
             || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
     }
 
-    /// The primary has given up leadership, so this replica calls an election, at once unless another one was named [PROTO-84]. A candidate
-    /// starts again, because its Prepare names a decree that is no longer the newest [PROTO-96].
+    /// The primary has given up leadership, so this replica calls an election: at once, unless the primary has named
+    /// another successor [PROTO-84]. A candidate starts again, because its Prepare names a decree that is no longer the
+    /// newest [PROTO-96].
     fn elect_after_relinquish(&mut self) {
         if self.cx.role == Role::Preparing {
             self.become_secondary();
@@ -150,8 +152,9 @@ impl Engine {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // A candidate that is no further than this replica has found a majority without the source of the transfer. If each
-            // member waited for a silent source in its turn, no majority would ever be free to elect [XFER-53].
+            // A candidate that is not ahead of this replica has found a majority without the source of this replica's
+            // transfer, so the replica gives that source up. If the members waited for a silent source one after
+            // another, no majority would ever be free to elect a primary [XFER-53].
             let is_level = position.decree <= decree && position.ballot > self.cx.promised;
             if is_level
                 && !self.must_relearn()
@@ -159,7 +162,8 @@ impl Engine {
             {
                 self.initialize();
             }
-            // Legacy forgets such a Prepare, and so does a set that still runs legacy's elections [V7-57].
+            // The legacy library forgets a Prepare that arrives during a status round, and so does a set that still
+            // uses the legacy elections [V7-57].
             if newest.is_linked || self.cx.settings.fast_failover {
                 self.leadership.keep_rival(&self.cx, from, &prepare);
                 // The candidate may have been down when this round began, and the round may need its answer.
@@ -187,12 +191,14 @@ impl Engine {
             return;
         }
         let claim = Claim::Position(position);
-        // With several votes in flight a member that refuses may never reach the newest one, yet be needed for a majority.
+        // With several votes in flight, a refusing member may never reach the newest vote, although the primary needs
+        // that member for a majority. So the refusal of any vote in flight counts.
         let is_in_flight =
             self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
         let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
         let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
-        // As in legacy, a primary gives way at the first refusal of a waiting vote. With a pre-vote nobody might take its place.
+        // As in the legacy library, a primary steps down at the first refusal of a vote in flight. It does not with
+        // fast fail-over, where the pre-vote might keep every other member from taking its place.
         let gives_way = !is_late
             && !self.cx.settings.fast_failover
             && !self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal);
@@ -283,7 +289,8 @@ impl Engine {
         let mut seq = self.append(Record::Vote(vote.clone()), new_log);
         if replaces_values(&self.cx, &vote) {
             RareBranch::ValuesReplaced.reached();
-            // Only this record says that the votes before it in the log are void, so it must outlive the loss of a page [V7-21].
+            // Only this record says that the replaced votes in the log are void. It is written twice, so that it
+            // survives the loss of a page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
         self.membership.note_defunct(
@@ -361,15 +368,16 @@ impl Engine {
         }
     }
 
-    /// Passes the accepted votes before `decree`, which the newest vote follows.
+    /// Passes the accepted votes before `decree`, except the newest vote.
     pub(super) fn pass_before(&mut self, decree: Decree) {
         while let Some(vote) = self.window.take_before(decree) {
             self.pass(vote, Vec::new(), None);
         }
     }
 
-    /// Passes the votes of a secondary that their primary has said to be chosen. Votes that end a configuration or a leadership take
-    /// their usual course. A checkpoint that is due goes first, because it needs a vote after its state.
+    /// Passes the votes of a secondary that its primary has reported as chosen. A vote that ends a configuration or a
+    /// leadership does not pass here. The newest vote also waits while a checkpoint is due, because the checkpoint
+    /// needs a vote after its state.
     pub(super) fn pass_chosen(&mut self) {
         let position = self.cx.accepted.position();
         let Some(chosen) = self.window.chosen_under(position.ballot) else {

@@ -26,9 +26,9 @@ pub(super) const MAX_BALLOT_ID: u32 = 1 << 31;
 /// A positive answer that the protocol allows, and that waits for the application's consent [PROTO-85].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PositiveAnswer {
-    /// VoteAccepted for this vote.
+    /// A `VoteAccepted` for the vote at `vote`.
     Vote { to: Origin, vote: Position, relinquish: bool },
-    /// PrepareAccepted for this Prepare of a candidate with this newest vote.
+    /// A `PrepareAccepted` for the Prepare at `prepare`. `newest` is the candidate's newest vote.
     Promise { to: Origin, prepare: Position, newest: Newest },
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Acceptor {
     received_at: Option<Instant>,
     /// When this replica last acknowledged a vote of this configuration.
     acknowledged_at: Option<Instant>,
-    /// When a vote below the promise has last arrived.
+    /// When the last vote arrived, if its ballot was below the promise.
     outranked_at: Option<Instant>,
     /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
     highest_seen: Ballot,
@@ -230,7 +230,8 @@ impl Acceptor {
         false
     }
 
-    /// Whether the answer to a heartbeat may stand for another acknowledgement of the primary's vote for `decree`.
+    /// Whether the answer to a heartbeat may count as a new acknowledgement of the primary's vote for `decree`. If so,
+    /// notes the time of that acknowledgement.
     pub(super) fn renew_acknowledgement(&mut self, cx: &Context, decree: Decree) -> bool {
         let holds = cx.accepted.position() == Position::new(decree, cx.promised)
             && cx.log.all_durable()
@@ -243,7 +244,8 @@ impl Acceptor {
         holds
     }
 
-    /// Why this replica has acknowledged no vote lately, or its log holds that answer back. `None` if it has.
+    /// Why no acknowledgement has left this replica lately. `None` if it acknowledges votes and its log does not hold
+    /// them back.
     pub(super) fn silence(&self, cx: &Context, now: Instant) -> Option<Unready> {
         let is_recent = |at: Instant| now.since(at) < cx.lately();
         if cx.log.first_pending().is_some_and(|(_, since)| !is_recent(since)) {
@@ -265,7 +267,7 @@ impl Acceptor {
         cx.role == Role::Secondary && self.received_at.is_some_and(recent)
     }
 
-    /// Ballots, votes and answers belong to their configuration.
+    /// Forgets the ballots, votes and answers of the previous configuration.
     pub(super) fn configuration_changed(&mut self) {
         self.highest_seen = Ballot::EMPTY;
         (self.received_at, self.acknowledged_at) = (None, None);
@@ -274,13 +276,16 @@ impl Acceptor {
     }
 }
 
-/// Whether a refusal from this position has no other reason than a higher promise. One far above could only use up the ballots.
+/// Whether a primary may outbid the member that refuses from this position: the member is not ahead, so only its
+/// promise is in the way. A promise far above this replica's is not outbid, because that could use up the ballot
+/// numbers.
 pub(super) fn can_outbid(cx: &Context, refusal: Position) -> bool {
     refusal.decree <= cx.accepted.decree() && refusal.ballot.id <= cx.promised.id.saturating_add(HINT_MARGIN)
 }
 
-/// The newest vote as a promise reports it to a candidate. If both have linked votes, the candidate needs only the
-/// position [V7-17], and with the contents the message could exceed the limit: batches leave no room for the link.
+/// The newest vote, as a promise reports it to a candidate. If both replicas have linked votes, the contents are left
+/// out. The candidate needs only the position, and the whole vote could exceed the message limit, because batches leave
+/// no room for the link [V7-17].
 fn reported_vote(cx: &Context, candidate: &Newest) -> Vote {
     if !(candidate.is_linked && cx.accepted.is_linked()) {
         return cx.accepted.clone();

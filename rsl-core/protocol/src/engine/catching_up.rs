@@ -72,7 +72,7 @@ impl Engine {
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
                 self.consider_candidacy();
             }
-            // The next round asks again.
+            // A primary is active, and a member claims to be ahead. The next status round asks again.
             Verdict::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
             Verdict::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
                 RareBranch::AwaitedDisks.reached();
@@ -89,8 +89,9 @@ impl Engine {
         }
     }
 
-    /// How long this replica has waited for the votes before its first cached one, if it should continue to wait. Those votes may
-    /// be in flight, so that no member can serve them before its disk has them. An election goes first [PROTO-79].
+    /// How long this replica has waited for the votes before its first cached vote; `None` if it should stop waiting.
+    /// The missing votes may still be in flight, and no member can serve them before they are on its disk. An election
+    /// ends the wait [PROTO-79].
     fn wait_for_votes_in_flight(&self) -> Option<Duration> {
         let first = self.acceptor.cache().first()?;
         let waited = self.cx.now.since(first.at);
@@ -173,7 +174,7 @@ impl Engine {
                     Ok(taken) if taken.is_empty() => Learned::Continue,
                     Ok(taken) => {
                         taken.into_iter().for_each(|vote| self.accept(vote, None));
-                        // Live votes have to wait until the directory may vote.
+                        // The cached votes have to wait until the directory may vote, so the transfer continues.
                         if self.must_relearn() {
                             Learned::Continue
                         } else {

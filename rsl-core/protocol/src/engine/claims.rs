@@ -18,7 +18,7 @@ use crate::types::{Decree, Instant, MemberId, Position};
 
 /// The shortest pause after a report.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// A report that proved wrong is remembered for so many first pauses.
+/// A report that proved wrong is remembered for this many times the length of the first pause.
 const MEMORY: u32 = 64;
 /// The operator is informed after this many reports that proved wrong.
 const REPORT_AFTER: u32 = 4;
@@ -32,13 +32,13 @@ const MAX_JOIN_REQUESTS: u32 = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Claim {
-    /// This is its current configuration.
+    /// This is the member's current configuration.
     Configuration(u32),
     /// This configuration is defunct.
     Defunct(u32),
-    /// It has accepted this vote or promised this ballot.
+    /// The member has accepted this vote or promised this ballot.
     Position(Position),
-    /// It has a checkpoint of this decree.
+    /// The member has a checkpoint of this decree.
     Checkpoint(Decree),
 }
 
@@ -60,7 +60,9 @@ impl fmt::Display for Claim {
 pub(super) enum Subject {
     /// The set has a later configuration.
     Configuration,
-    /// The same, in messages that have caused many JoinRequests. The invitations that answer those may be a long way behind.
+    /// The set has a later configuration, according to messages that this replica has answered with many
+    /// `JoinRequest`s. This is a separate subject, because the invitations that answer those requests may arrive much
+    /// later.
     UnansweredJoin,
     /// This replica's configuration is defunct.
     Defunct,
@@ -134,7 +136,8 @@ impl Claims {
         let known = self.ignored.get(&(member, subject));
         let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MEMORY);
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
-        // The report may have been right, with a connection that has failed. Then the set has to work soon after that fault.
+        // The report may have been right, and only a connection has failed. The pause is limited, so that the set works
+        // again soon after such a fault.
         let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
         let (key, is_member) = ((member, subject), |(other, _)| cx.peers.contains_key(&other));
         cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
@@ -179,7 +182,8 @@ impl Claims {
         true
     }
 
-    /// Returns true if so many members object that the others are no majority.
+    /// Notes that `member` says that this primary or candidate is out of date. Returns true if so many members object
+    /// that the remaining members are no majority.
     pub(super) fn note_objection(&mut self, cx: &Context, member: MemberId, claim: Claim) -> bool {
         debug_assert!(
             matches!(cx.role, Role::Primary | Role::Preparing),
@@ -193,8 +197,8 @@ impl Claims {
         cx.voting_peers - objecting < cx.others_needed()
     }
 
-    /// There are objections, and a majority has not answered this primary or candidate for a while.
-    /// `proposed_at` is the time of the oldest vote that a primary has in flight.
+    /// Whether there are objections, and no majority has answered this primary or candidate for a while. `proposed_at`
+    /// is the time of the oldest vote that a primary has in flight.
     pub(super) fn objections_are_confirmed(&self, cx: &Context, proposed_at: Option<Instant>) -> bool {
         let first = self.objections.values().map(|(since, _)| *since).min();
         let asked_at = match cx.role {
@@ -221,7 +225,7 @@ impl Claims {
         let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
         for (member, (_, claim)) in refuted {
             match claim {
-                // A member can have promised a higher ballot all the same.
+                // The objection may be right all the same: the member can have promised a higher ballot.
                 Claim::Position(position) if can_outbid(cx, position) => continue,
                 Claim::Position(_) => {}
                 Claim::Configuration(_) | Claim::Defunct(_) | Claim::Checkpoint(_) => {

@@ -8,11 +8,11 @@ use crate::wire::{Kind, Message};
 /// The steps that an event needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// None for now. It has no effect by itself, and can wait a few milliseconds for another event.
+    /// No step for now. The event has no effect by itself, and can wait a few milliseconds for another event.
     Bookkeeping,
-    /// Those of [`Engine::handle_reads`].
+    /// The steps of [`Engine::handle_reads`].
     Reads,
-    /// All.
+    /// All steps.
     Everything,
 }
 
@@ -29,7 +29,8 @@ impl Engine {
             {
                 Concern::Everything
             }
-            // The acknowledgement of a secondary leaves without its engine.
+            // The outbox releases a secondary's acknowledgement without a turn, and a primary still waits for the other
+            // members.
             Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }

@@ -61,21 +61,22 @@ pub trait Consensus: Sized + Send {
     fn accepted(&self) -> Decree { self.status().accepted.decree }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
-    /// Whether the last election of this replica follows a handover, a call of the application or a change of the members.
+    /// Whether this replica's last election was planned: it followed a handover, a call of the application or a change
+    /// of the members.
     fn is_election_planned(&self) -> bool { false }
-    /// What the driver has to record as missing in the directory.
+    /// The position that the driver has to record as missing in the directory.
     fn return_mark(&self) -> Option<Position> { None }
-    /// Whether the directory may lack something.
+    /// Whether the directory may have lost promises or votes, so that the replica does not vote.
     fn must_relearn(&self) -> bool { false }
     /// Whether the directory has got its right to vote in this run, as a founder.
     fn has_founded(&self) -> bool { false }
-    /// Whether it fetches votes from another member.
+    /// Whether the replica is fetching votes from another member.
     fn is_fetching(&self) -> bool { false }
     /// The newest accepted vote, and the number of the configuration that votes.
     fn reached(&self) -> (Position, u32) { (self.status().accepted, self.status().configuration) }
     /// How far the durable log reaches.
     fn reach(&self) -> Reach { Reach { committed: self.passed(), newest: self.accepted(), ballot: 0 } }
-    /// The highest decree that it is known to lack.
+    /// The highest decree that the directory is known to have held and lost.
     fn has_held(&self) -> Decree { Decree::ZERO }
     /// Why the replica does not vote.
     fn waits_for(&self) -> Option<Wait> { None }
@@ -92,7 +93,7 @@ pub trait Consensus: Sized + Send {
 
     /// The proposed members that would not take part.
     fn absent_from(&self, _: &MemberSet, _: &[Probe]) -> Vec<(MemberId, Absence)> { Vec::new() }
-    /// What the new directories among them have to be told before the change.
+    /// The introductions that the added members with new directories have to receive before a change of the members.
     fn introductions(&self) -> Option<Vec<(MemberId, Message)>> { Some(Vec::new()) }
 
     /// [`recover`](Self::recover) with options.
@@ -128,7 +129,7 @@ pub trait Consensus: Sized + Send {
         }
     }
 
-    // Cores and drivers of earlier releases use these in place of the three above.
+    // Cores and drivers of earlier releases use these methods in place of `start`, `notice` and `step`.
     #[doc(hidden)] fn restore_votes(&mut self, _: Vec<Vote>) {}
     #[doc(hidden)] fn restore_progress(&mut self, _: Progress) {}
     #[doc(hidden)] fn set_majority_timeout(&mut self, _: Duration) {}

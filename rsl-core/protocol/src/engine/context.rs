@@ -15,13 +15,14 @@ use crate::wire::{Header, Reach, Vote, VoteContent};
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// With fast fail-over a vote up to this length is repeated early, and so is a Prepare, whose promises repeat the newest vote.
+/// With fast fail-over, a vote of at most this many bytes is resent early. A Prepare is also resent early if the newest
+/// vote is that short, because the promises may carry that vote.
 pub(super) const SHORT_VOTE: usize = 16 << 10;
 
 /// The shortest time between two heartbeats.
 pub(super) const SHORTEST_PERIOD: Duration = Duration::from_millis(1);
 
-/// Members that lose their primary at the same moment stand one after the other, this far apart.
+/// Members that lose their primary at the same moment start their elections one after another, this far apart.
 const STAGGER: Duration = Duration::from_millis(15);
 
 /// The log hangs if a record waits longer than this for stable storage. No election starts meanwhile.
@@ -51,13 +52,13 @@ pub enum Role {
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) node: Node,
-    /// Whether it counts for majorities.
+    /// Whether the peer counts for majorities.
     pub(super) votes: bool,
-    /// When a long message to it or from it has last advanced.
+    /// When a long message to or from the peer last made progress.
     pub(super) moved_at: Option<Instant>,
-    /// The state of the connection to it, as the driver reported it last.
+    /// The state of the connection to the peer, as the driver last reported it.
     pub(super) link: Option<PeerLink>,
-    /// What its last VoteAccepted contained, if this replica has been primary.
+    /// The contents of the peer's last `VoteAccepted`, if this replica has been primary.
     pub(super) vote: Option<PeerVote>,
 }
 
@@ -66,39 +67,40 @@ impl Peer {
         Peer { node: node.clone(), votes: node.is_voting(), moved_at: None, link: None, vote: None }
     }
 
-    /// The address its messages come from: what its host name resolves to, else the configured one.
+    /// The address that the peer's messages come from: the one that its host name resolves to, or else the configured
+    /// one.
     pub(super) fn ip(&self) -> Ipv4Addr {
         self.link.map_or(self.node.ip, |link| link.ip)
     }
 
-    /// Where it serves its log.
+    /// The port on which the peer serves its log.
     pub(super) fn learn_port(&self) -> u16 {
         self.link.map_or(self.node.effective_learn_port(), |link| link.learn_port)
     }
 }
 
-/// The time of one primary: a configuration and a ballot.
+/// The period in which one primary leads, identified by a configuration and a ballot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Term {
     pub(super) configuration: u32,
     pub(super) ballot: Ballot,
 }
 
-/// What this replica is, has accepted and has promised, and the time.
+/// This replica's role, accepted vote, promise, members and log, and the current time.
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) settings: Parameters,
     /// How long a secondary waits for a vote before it starts an election. Randomized at the start and by
     /// ChangeElectionDelay [PROTO-123].
     pub(super) election_delay: Duration,
-    /// A random number of this run, above 0 and below 2^56. Numbered queries count from it, so that an answer to an earlier
-    /// run does not match.
+    /// The random number that identifies this run, above 0 and below 2^56. The numbers of queries start from it, so
+    /// that an answer to an earlier run matches no query of this run.
     pub(super) run: u64,
     /// Time of the current turn.
     pub(super) now: Instant,
     /// The replica has ended. The engine refuses commands and ignores messages.
     pub(super) stopped: bool,
-    /// It has executed other requests than a majority, and stays inactive.
+    /// This replica has executed other requests than a majority has, and stays inactive.
     pub(super) differs: bool,
     /// What this replica does at present.
     pub(super) role: Role,
@@ -114,19 +116,19 @@ pub(super) struct Context {
     pub(super) configuration: Configuration,
     /// The other members of `configuration`.
     pub(super) peers: BTreeMap<MemberId, Peer>,
-    /// Whether this replica is a voting member of it, and how many of the peers are.
+    /// Whether this replica is a voting member of `configuration`. `voting_peers` is the number of peers that vote.
     pub(super) votes: bool,
     pub(super) voting_peers: usize,
-    /// The application's state is older than the checkpoint that points to it. What this replica holds could not restore the set,
-    /// so its acknowledgements do not count.
+    /// The application's state is older than the checkpoint that refers to that state. The set could not be restored
+    /// from this replica's files, so its acknowledgements do not count.
     pub(super) lacks_state: bool,
-    /// The secondaries lag because of a digest that this primary has left to them [V7-65].
-    pub(super) excuses_lag: bool,
-    /// It votes and may lead all the same [V7-52].
+    /// The replica votes and may lead even while `lacks_state` is set [V7-52].
     pub(super) counts_without_state: bool,
     /// The application's state contradicts the log [V7-58].
     pub(super) is_refuted: bool,
-    /// The longest vote to propose: the smallest limit among the members.
+    /// The secondaries lag because of a digest that this primary has left to them [V7-65].
+    pub(super) excuses_lag: bool,
+    /// The length of the longest vote that may be proposed: the smallest limit among the members.
     pub(super) vote_limit: u64,
     /// The last decree that has passed (is committed) and was handed to the application.
     pub(super) passed: Decree,
@@ -192,7 +194,7 @@ impl Context {
         before.into_iter().chain([me]).chain(after)
     }
 
-    /// Whether this primary has heard an acknowledgement of this member lately.
+    /// Whether this primary has received an acknowledgement from `member` lately.
     pub(super) fn follows(&self, member: MemberId) -> bool {
         let vote = self.peers.get(&member).and_then(|peer| peer.vote);
         vote.is_some_and(|vote| self.now.since(vote.at) < self.lately())
@@ -235,7 +237,8 @@ impl Context {
             self.durable_acceptor_state();
         // A vote without a link proves that its predecessor is chosen.
         let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
-        // The members of an earlier configuration are gone, and a rank that is too low accuses nobody.
+        // The ballot of an earlier configuration gets rank 0, because its members are unknown here. A rank that is too
+        // low is safe: it makes no member seem to have lost data.
         let is_current = configuration == self.configuration.number;
         Reach {
             committed: self.passed.max(proved).min(position.decree),
@@ -244,7 +247,8 @@ impl Context {
         }
     }
 
-    /// The first log record has waited so long for the disk that nothing should start that needs the log.
+    /// Whether the oldest pending log record has waited so long for the disk that nothing that needs the log should
+    /// start.
     pub(super) fn log_hangs(&self) -> bool {
         self.log.first_pending().is_some_and(|(_, since)| self.now.since(since) >= LOG_HANG_TIME)
     }
@@ -253,24 +257,27 @@ impl Context {
         self.executed == self.passed
     }
 
-    /// How old the last acknowledgement of a member may be that takes part.
+    /// How old the last acknowledgement of a member may be for that member to count as participating.
     pub(super) fn lately(&self) -> Duration {
         self.election_delay.max(2 * self.settings.heartbeat_interval)
     }
 
-    /// How long a primary may get nothing done. At least two checks: one lost packet is no reason to give up [HARD-323].
+    /// How long a primary may make no progress. The time covers at least two resends, because one lost packet is no
+    /// reason to step down [HARD-323].
     pub(super) fn majority_timeout(&self) -> Duration {
         let limit = self.settings.majority_timeout.unwrap_or(self.election_delay);
         limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL)
     }
 
-    /// The time between two heartbeats. The setting `heartbeat_interval` is that between two empty votes.
+    /// The time between two `Heartbeat` messages. The setting `heartbeat_interval` is the time between two empty votes
+    /// instead.
     pub(super) fn heartbeat_period(&self) -> Duration {
         let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
         self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(SHORTEST_PERIOD)
     }
 
-    /// The wait of this replica when `lost` is gone.
+    /// How long this replica waits before it starts an election, after the member `lost` is gone. Voters with lower ids
+    /// go first.
     pub(super) fn stagger(&self, lost: MemberId) -> Duration {
         let before = self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
         (STAGGER * u32::try_from(before).unwrap_or(u32::MAX)).min(self.election_delay)
@@ -297,7 +304,8 @@ impl Context {
         self.own_header(self.promised)
     }
 
-    /// Adds the ballot of a linked vote to a header, which tells the receiver in which order to compare that vote.
+    /// If `newest` is a linked vote, adds its ballot to `header`. That tells the receiver to compare the vote by the
+    /// rules for linked votes.
     pub(super) fn with_newest(&self, header: Header, newest: &Newest) -> Header {
         if !newest.is_linked {
             return header;

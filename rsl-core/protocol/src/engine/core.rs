@@ -1,4 +1,4 @@
-//! The parts of the engine, its start and its end.
+//! The parts of the engine, and how the engine starts and stops.
 
 use std::collections::BTreeMap;
 

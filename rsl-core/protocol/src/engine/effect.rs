@@ -129,7 +129,7 @@ pub enum Effect {
     },
     /// Stop a transfer. The engine ignores whatever still arrives from it.
     CancelFetch(FetchId),
-    /// There is a new checkpoint. Serve log files from this one on, and delete what the retention settings
+    /// There is a new checkpoint. Serve the log files from `serve_from` on, and delete what the retention settings
     /// allow [STOR-55] [STOR-57].
     CleanUp {
         /// The name of the oldest log file that is still served.
@@ -301,21 +301,23 @@ pub enum StopReason {
     ApplicationFailed(String),
 }
 
-/// What turns leave for the driver.
+/// The results of one or more turns, for the driver.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Output {
-    /// To be performed in order.
+    /// The effects, which the driver performs in order.
     pub effects: Vec<Effect>,
-    /// The last read whose decree has passed. The same decree is late enough for all reads before it. The application has to
-    /// execute it before it answers them.
+    /// The last read whose read index has passed, and that index. The index also holds for all earlier reads. The
+    /// application has to execute that decree before it answers the reads.
     pub reads: Option<(ReadToken, Decree)>,
-    /// For the progress file, once the appends among the effects are durable. The file is never synced.
+    /// What the driver writes to the progress file, once the appends in `effects` are durable. The file is never
+    /// synced.
     pub progress: Option<Progress>,
-    /// Forwarded requests that this replica will not execute with their tokens.
+    /// The forwarded requests that get no answer from an execution at this replica, each with the reason.
     pub returned: Vec<(Write, Fate)>,
-    /// Until this time a read needs only what has passed here. It counts, and so does its end, before any of the effects.
+    /// Until this time, a read needs only the decrees that have passed here. The driver applies a new value, `None`
+    /// included, before it performs any of the effects.
     pub lease: Option<Instant>,
-    /// The list of the last turn's events, which is empty. The driver may fill it for the next turn.
+    /// The emptied list of the last turn's events. The driver may reuse it for the next turn.
     pub emptied: Vec<super::Event>,
 }

@@ -28,7 +28,8 @@ impl Engine {
             self.rebuild_peers();
             self.initialize();
         } else if self.membership.invites_members(&self.cx) && self.cx.peers.is_empty() {
-            // It has left the set and was restarted: the new members may know of their configuration from nobody else.
+            // This replica has left the set and was restarted. It still invites the new members, because they may not
+            // hear of their configuration from anybody else.
             self.rebuild_peers();
         }
     }
@@ -60,13 +61,15 @@ impl Engine {
         }
     }
 
-    /// A sole voter needs no answers, unless non-voting members may have what its directory has lost, knowingly or not.
+    /// Whether a status round has to ask the other members. A sole voter needs no answers, unless its directory may
+    /// have lost entries that non-voting members still have. The directory itself may not show that loss.
     fn asks_others(&self) -> bool {
         !self.cx.peers.is_empty()
             && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
     }
 
-    /// Whether a sole voter that has just started lacks the entries of a non-voting member, or its answer in this round.
+    /// Whether a sole voter that has just started still waits for a non-voting member: for entries that only that
+    /// member has, or for its answer in this round.
     pub(super) fn awaits_non_voter(&self) -> bool {
         let lacks_answer = || self.cx.peers.keys().any(|member| !self.learner.has_answer(*member));
         self.admission.trails_non_voter(&self.cx)
@@ -83,7 +86,8 @@ impl Engine {
         }
     }
 
-    /// Ends the loss when nothing is missing any more, and that is durable. Otherwise says why not.
+    /// Lets a directory that is in doubt vote, once it lacks nothing and its log is durable. Until then, reports what
+    /// it waits for.
     pub(super) fn review_admission(&mut self) {
         if !self.must_relearn() || self.cx.stopped {
             return;
@@ -126,10 +130,11 @@ impl Engine {
         }
     }
 
-    /// The directory has lost something although its own files do not show it.
+    /// Another member has shown that this directory has lost data, although the directory's own files do not show the
+    /// loss.
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
-        // Even a replica that initializes may be about to stand for election.
+        // An Initializing replica starts its round again too, because it may be about to start an election.
         let was_sound = !self.admission.is_pending();
         self.admission.begin_loss(&self.cx, held);
         if was_sound && self.cx.role != Role::Inactive && self.cx.is_member() {
@@ -145,7 +150,7 @@ impl Engine {
 
     pub(super) fn on_refuted(&mut self, is_refuted: bool) {
         self.cx.is_refuted = is_refuted;
-        // Even a replica that initializes may be about to stand for election.
+        // An Initializing replica starts its round again too, because it may be about to start an election.
         if is_refuted && !matches!(self.cx.role, Role::Inactive | Role::Secondary) && self.cx.is_member() {
             self.initialize();
         }
@@ -195,7 +200,8 @@ impl Engine {
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            // Without a state a save waits for ever, and there is no execution for it to stop.
+            // A save does not count while the application has no state: it would wait for ever, and there is no
+            // execution that it could stop.
             let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
             let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
             let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
@@ -210,7 +216,8 @@ impl Engine {
         self.become_secondary();
     }
 
-    /// Answers a candidate that has been quicker, in place of standing against it. Returns whether there was one.
+    /// Answers a rival candidate whose Prepare came first, instead of competing with it. Returns whether there was such
+    /// a rival.
     fn answers_rival(&mut self) -> bool {
         let can_win = |(_, prepare): &(Origin, Prepare)| {
             !self.cx.newest_in(&prepare.header).is_behind(&self.cx.newest())
@@ -312,8 +319,8 @@ impl Engine {
         }
     }
 
-    /// A member reports that this primary or candidate is out of date. If that is true, a majority no longer
-    /// answers. Only that ends the role, not the report of one member.
+    /// A member reports that this primary or candidate is out of date. If the report is true, a majority no longer
+    /// answers. The replica gives up its role only when it has lost its majority, and not for the report alone.
     pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
         if self.claims.note_objection(&self.cx, member, claim)
             || self.claims.objections_are_confirmed(&self.cx, self.proposer.waits_since())
@@ -322,7 +329,8 @@ impl Engine {
         }
     }
 
-    /// A member refuses the votes of this primary, because it has promised a higher ballot. Only a still higher one lets it in again.
+    /// A member refuses the votes of this primary, because it has promised a higher ballot. The primary needs a still
+    /// higher ballot before that member accepts its votes again.
     pub(super) fn on_higher_promise(&mut self, member: MemberId, claim: Claim) {
         if self.cx.is_voter(member) {
             self.on_objection(member, claim);
@@ -336,7 +344,8 @@ impl Engine {
         }
     }
 
-    /// A member has restarted more often than one term remembers. The next term has room, and gets its batch again [V7-37].
+    /// `member` has restarted more often than the primary can remember in one term. The primary begins a new term,
+    /// which has room for the new run, and the member then sends its batch again [V7-37].
     pub(super) fn renew_term(&mut self, member: MemberId) {
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             RareBranch::TermRenewed.reached();

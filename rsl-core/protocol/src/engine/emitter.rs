@@ -1,4 +1,4 @@
-//! Collects the effects of a turn. Every message leaves through here, and is packed here.
+//! Collects the effects of a turn. Every message of the engine leaves through the emitter, which packs it for the wire.
 
 use std::mem;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -50,14 +50,14 @@ impl Emitter {
         question
     }
 
-    /// Sends a message. One that tells the current state leaves when all log records of that state are durable; see
-    /// [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
+    /// Sends a message. A message that reports this replica's state leaves only when the log records of that state are
+    /// durable; see [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
     pub(super) fn send(&mut self, cx: &Context, to: Destination, message: Named) {
         let after = cx.log.gate().filter(|_| message.traits().waits_for_log);
         self.send_after(to, message, after);
     }
 
-    /// Sends a message when the append `after` is durable, whatever holds for its kind.
+    /// Sends a message when the append `after` is durable, even if this kind of message has another rule.
     #[inline]
     pub(super) fn send_after(&mut self, to: Destination, message: Named, after: Option<AppendSeq>) {
         self.push(Effect::Send { to, message: message.into(), after });
@@ -116,8 +116,8 @@ impl Emitter {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);
                 let interval = if connected { cx.settings.receive_timeout } else { retry };
-                // Each repetition of a long message waits as long again as all before it, so that a member which takes it and
-                // never answers does not keep the bytes moving for ever.
+                // Each resend of a long message waits as long as all earlier attempts took together. Otherwise a member
+                // that receives the message and never answers would keep the bytes moving for ever.
                 let is_moving =
                     peer.moved_at.is_some_and(|at| !waited(at, interval.max(at.since(waits_since))));
                 peer.votes

@@ -1,6 +1,8 @@
-//! What a primary does for its [subscribers](super::subscription): heartbeats, the word that a vote is chosen, and turns to save.
+//! What a primary does for its [subscribers](super::subscription): it sends heartbeats, tells them which votes are
+//! chosen, and gives them turns to save checkpoints.
 //!
-//! While all members say that they have the newest vote and need no other, an idle set writes nothing.
+//! An idle set writes nothing to its logs while all members report that they have the newest vote and need no further
+//! vote.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,29 +14,31 @@ use super::proposer::Proposer;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Heartbeat, HeartbeatResponse, Named};
 
-/// Under load the next vote says what is chosen. A message of its own leaves only if none follows within this time.
+/// Under load, the next vote tells the subscribers what is chosen. The primary sends a `Chosen` message only if no vote
+/// follows within this time.
 const CHOSEN_DELAY: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 struct Subscriber {
     heard_at: Instant,
-    /// The vote that it has, if it needs no further one.
+    /// The decree of the subscriber's newest vote, if the subscriber needs no further vote. Otherwise 0.
     durable_decree: Decree,
-    /// The last decree that it was told to be chosen.
+    /// The last decree that a `Chosen` message has named to this subscriber.
     told: Decree,
-    /// The newest vote with requests that it has forwarded.
+    /// The decree of the newest vote that contains requests from this subscriber.
     awaits: Decree,
     lease_until: Instant,
 }
 
-/// What a primary knows in one term.
+/// What a primary knows about its subscribers in one term.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     subscribers: BTreeMap<MemberId, Subscriber>,
-    /// The time in the last heartbeat, and when the next one is due.
+    /// The timestamp in the last heartbeat. `next_at` is when the next heartbeat is due.
     last: Instant,
     next_at: Instant,
-    /// The last decree that a vote or a message to all has named as chosen, and when to name later ones.
+    /// The last decree that all subscribers were told is chosen, by a vote or by a `Chosen` message. `tells_at` is when
+    /// to tell them about later decrees.
     told: Decree,
     tells_at: Option<Instant>,
     /// When all members were last seen to need no further vote.
@@ -113,7 +117,7 @@ impl Heartbeats {
         }
     }
 
-    /// Until when the primary may rely on each voting subscriber.
+    /// When the lease of each voting subscriber ends.
     pub(super) fn lease_ends(&self, cx: &Context) -> impl Iterator<Item = Instant> {
         self.subscribers
             .iter()
@@ -125,7 +129,7 @@ impl Heartbeats {
         self.subscribers.values_mut().for_each(|known| known.lease_until = Instant(0));
     }
 
-    /// The next heartbeat has news, and leaves in this turn.
+    /// Makes the next heartbeat leave in this turn, because it has news.
     pub(super) const fn hasten(&mut self, cx: &Context) {
         self.next_at = cx.now;
     }
@@ -173,7 +177,8 @@ impl Heartbeats {
         }
     }
 
-    /// Those whose callers wait hear it at once.
+    /// Tells the subscribers which decrees are chosen. A subscriber that waits for its forwarded requests is told at
+    /// once, and the others after `CHOSEN_DELAY`.
     pub(super) fn tell_chosen(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         let Heartbeats { subscribers, told, tells_at, .. } = self;
         let passed = cx.passed;

@@ -1,7 +1,8 @@
-//! Members that catch up. The log files that they still need stay served, also after newer checkpoints.
+//! Lagging members. This replica keeps serving the log files that they still need, even after newer checkpoints.
 //!
-//! Otherwise a member whose copy takes longer than the time between two checkpoints would find the log after its copy gone, and
-//! copy again for ever. Every member keeps the files, because the lagging member may learn from any of them.
+//! Otherwise a member that needs longer to copy a checkpoint than the set needs to save the next one would find the
+//! following log deleted, and would copy checkpoints for ever. Every member keeps the files, because the lagging member
+//! may learn from any member.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,11 +18,11 @@ use crate::wire::{Header, InquiryResponse, Named};
 
 #[derive(Debug, Default)]
 pub(super) struct LaggingMembers {
-    /// The first decree that each of them may ask this replica for.
+    /// The first decree that each lagging member may ask this replica for.
     needs: BTreeMap<MemberId, Decree>,
-    /// When to ask them for their positions.
+    /// When to ask the lagging members for their positions.
     ask_at: Instant,
-    /// The disk is full, so the next turn gives the files up.
+    /// The disk is full, so the next turn stops keeping log files for lagging members.
     lacks_space: bool,
 }
 
@@ -45,7 +46,7 @@ impl LaggingMembers {
         }
     }
 
-    /// Keeps what this member needs from `decree` on, as far as it is still served.
+    /// Keeps the log from `decree` on for `member`, as far as this replica still serves that log.
     pub(super) fn keep_logs_for(
         &mut self,
         cx: &Context,
@@ -78,7 +79,8 @@ impl LaggingMembers {
         self.lacks_space = true;
     }
 
-    /// Forgets the members that have left, and on a full disk all that need old log files. Returns true if the disk is full.
+    /// Forgets the members that have left. On a full disk, also forgets all members that need old log files, and
+    /// returns true.
     pub(super) fn prune(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) -> bool {
         let is_full = mem::take(&mut self.lacks_space);
         if self.needs.is_empty() || cx.stopped {
@@ -91,7 +93,8 @@ impl LaggingMembers {
         is_full
     }
 
-    /// Asks for their positions. A legacy member would not say it by itself, and a secondary sees no acknowledgement.
+    /// Asks the lagging members for their positions. A legacy member does not report its position unasked, and a
+    /// secondary does not see the acknowledgements of other members.
     pub(super) fn poll(&mut self, cx: &Context, out: &mut Emitter) {
         if !cx.stopped && is_due(self.deadline(), cx.now) {
             self.ask_at = cx.now + cx.settings.initialize_retry_interval;

@@ -29,10 +29,12 @@ pub(super) use timer::Reason;
 /// The pause before AttemptPromotion is tried again [HARD-332].
 const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
-/// The shortest pause before a status round that waits for the disks of the others.
+/// The shortest pause before the next status round, while this replica waits for votes to reach the disks of other
+/// members.
 const SHORTEST_ROUND: Duration = Duration::from_millis(2);
 
-/// After a failure as primary, so many pauses is the longest wait for others that never fetch its entries.
+/// After a failure as primary, a replica leaves the election to the others for at most this many pauses, even if they
+/// never fetch its entries. `yields` defines the pause.
 const MOST_PAUSES: u32 = 16;
 
 /// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
@@ -44,7 +46,7 @@ struct Promotion {
     again_at: Instant,
     /// The call expires at this time.
     until: Instant,
-    /// The primary has asked for it. That is void once the primary has continued.
+    /// The primary has asked this replica to take over. That request is void once the primary proposes another vote.
     is_asked: bool,
 }
 
@@ -64,7 +66,7 @@ pub(super) struct Leadership {
     failed_at: Option<Instant>,
     /// Since its own last election, this replica has refused a candidate whose log is older than its own.
     has_refused: bool,
-    /// When each voter has last answered, since that failure.
+    /// When each voter last answered, since this replica failed as primary.
     answered_at: BTreeMap<MemberId, Instant>,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
@@ -79,7 +81,8 @@ pub(super) struct Leadership {
     pause: Duration,
     /// The members whose connection has closed since the last turn.
     closed: BTreeSet<MemberId>,
-    /// The sender of the last vote that came while this replica was catching up, and when its next one is due.
+    /// The sender of the last vote that arrived while this replica was catching up, and when that sender's next vote is
+    /// due.
     live_primary: Option<(MemberId, Instant)>,
 }
 
@@ -121,7 +124,7 @@ impl Leadership {
         }
     }
 
-    /// Forgets the request to take over when its time is over, or when the primary has sent a further vote.
+    /// Forgets the request to take over when it has expired, or when the primary has sent a further vote.
     pub(super) fn expire_take_over(&mut self, cx: &Context, has_next_vote: bool) {
         let is_void =
             |promotion: &mut Promotion| promotion.is_asked && (has_next_vote || promotion.until <= cx.now);
@@ -130,14 +133,16 @@ impl Leadership {
         }
     }
 
-    /// This primary gets nothing done. It would win the next election too, because it is ahead and knows first.
+    /// Notes that this primary makes no progress, so that it leaves the next election to the others. Otherwise it would
+    /// win again, because it is ahead and is the first to notice the failure.
     pub(super) fn yield_to_others(&mut self, cx: &Context) {
         self.failed_at = Some(cx.now);
     }
 
-    /// Whether it leaves the election to the others: until their timers have run out, and then while a majority has not been able to
-    /// fetch what it has proposed. A member that cannot deliver an entry would otherwise win with it again and again. That longer wait
-    /// helps only while the others are a majority without it [V7-57].
+    /// Whether this replica leaves the election to the others, after it has failed as primary. It waits until their
+    /// election timers have run out. It waits longer while no majority has fetched the entries that it has proposed,
+    /// because a member that cannot deliver an entry would otherwise win with that entry again and again. The longer
+    /// wait applies only while the others are a majority without this replica [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
         let shortest = 2 * cx.majority_timeout();
         let answers = |member: &MemberId| {
@@ -148,7 +153,8 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// A candidate with an older log may need this member, and with legacy's timers it keeps asking for a long time.
+    /// Notes that this replica has refused a candidate with an older log. That candidate may need this member for a
+    /// majority, and with the legacy timers it keeps asking for a long time.
     pub(super) const fn on_refused_candidate(&mut self) {
         self.has_refused = true;
     }
@@ -240,12 +246,13 @@ impl Leadership {
         self.rival.get_or_insert_with(|| (*from, prepare.clone(), cx.now));
     }
 
-    /// Whether a candidate has asked for a promise during the status round, and has not got it.
+    /// Whether a candidate has asked for a promise during the status round, and has not received one yet.
     pub(super) fn has_rival(&self, cx: &Context) -> bool {
         self.rival.as_ref().is_some_and(|(_, prepare, _)| prepare.header.ballot > cx.promised)
     }
 
-    /// A Prepare that the status round has kept this replica from answering, if its candidate may still be waiting [V7-57].
+    /// Takes the Prepare that this replica could not answer during its status round, if the candidate may still be
+    /// waiting [V7-57].
     pub(super) fn take_rival(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let (from, prepare, at) = self.rival.take()?;
         let is_open =
@@ -275,8 +282,9 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Declined);
     }
 
-    /// A primary remains one while it outbids a promise, and a sole member while it changes to another set with itself as the sole
-    /// member. The application notices nothing [PROTO-133] [PROTO-146].
+    /// Whether the application stays primary although the role has changed. That is the case while a primary outbids a
+    /// promise, and while a sole member changes to another configuration in which it is again the sole
+    /// member [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
         proposer.is_primary() && (self.candidate.is_some() || (cx.decides_alone() && self.question.is_some()))
     }

@@ -33,11 +33,11 @@ struct Answer {
     member: MemberId,
     /// The address where the member serves its log.
     learn: SocketAddrV4,
-    /// The newest vote that it has accepted.
+    /// The newest vote that the member has accepted.
     newest: Newest,
-    /// How long ago it received that vote, in milliseconds.
+    /// How long ago the member received that vote, in milliseconds.
     received_ago: i64,
-    /// The log and the checkpoint that it can serve.
+    /// The log and the checkpoint that the member can serve.
     log: LogRange,
 }
 
@@ -63,13 +63,13 @@ pub(super) enum Verdict {
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
     CopyState(Source),
-    /// No member can prove that it is ahead. `is_led`: one says that it is, and later votes arrive.
+    /// No member can prove that it is ahead. `is_led`: a member claims to be ahead, and votes for later decrees arrive.
     UpToDate {
         is_led: bool,
     },
 }
 
-/// What follows a transfer of votes that has not reached the live ones.
+/// What follows a transfer of votes that ended before it reached the votes in the cache.
 pub(super) enum Sequel {
     NewRound,
     OtherSource,
@@ -92,13 +92,14 @@ struct Learning {
     last: Option<Position>,
     /// The newest accepted vote at the start of the transfer.
     started_at: Position,
-    /// The last vote of the stream without a link has the value of this replica's own vote, perhaps under another ballot.
+    /// The decree of the stream's last unlinked vote, if that vote has the same value as this replica's own vote,
+    /// perhaps under another ballot.
     same_value: Option<Decree>,
     /// The proposer of the last vote of the stream, if this replica holds another value at that position. One of the two may be a
     /// synthetic vote, and then a higher ballot replaces both [XFER-16].
     conflict: Option<MemberId>,
-    /// Linked votes that this replica does not have. It takes them as soon as the last of them is newer than its own newest
-    /// vote [V7-18].
+    /// Linked votes of the stream that this replica does not have. The replica accepts them as soon as the last of them
+    /// is newer than its own newest vote [V7-18].
     pending: VecDeque<Vote>,
     /// The total length of these votes, in bytes.
     pending_len: u64,
@@ -144,7 +145,8 @@ impl Learner {
         }
     }
 
-    /// Gives up the transfer like one that has gone silent, unless `member` is its source. Returns whether there was one.
+    /// Gives up the running transfer as if its source had gone silent, unless `member` is that source. Returns whether
+    /// it gave up a transfer.
     pub(super) fn do_without_source(&mut self, cx: &Context, out: &mut Emitter, member: MemberId) -> bool {
         let source = self.learning.as_ref().map(|learning| learning.source);
         let source = source.or(self.copying.map(|(_, source, _)| source));
@@ -154,7 +156,7 @@ impl Learner {
         true
     }
 
-    /// Whether an invitation of this member is followed.
+    /// Whether this replica may act on an invitation from `member` now.
     pub(super) fn takes_invitation(&self, cx: &Context, member: MemberId) -> bool {
         !self.is_busy() && !self.silent.ignores(cx, member)
     }
@@ -181,7 +183,8 @@ impl Learner {
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
-    /// Whether this replica has proposed its newest vote, and the answers of this round show no majority that has it.
+    /// Whether this replica proposed its newest vote itself, and the answers of this round show no majority that holds
+    /// the vote.
     pub(super) fn is_alone_ahead(&self, cx: &Context) -> bool {
         let own = cx.newest();
         let lacks_it = |theirs: &Newest| {
@@ -266,7 +269,8 @@ impl Learner {
         let is_majority = |answers: &[Answer]| {
             answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
         };
-        // Every majority has all that was chosen, so one without a silent source need not wait for its votes [XFER-53].
+        // Every majority holds all chosen votes. So if a majority has answered without a silent source, this replica
+        // need not wait for that source's votes [XFER-53].
         let (mut answers, mut ignored) = split(false);
         if !is_majority(&answers) {
             (answers, ignored) = split(true);
@@ -284,7 +288,8 @@ impl Learner {
         let ahead_of = |reference: Position| {
             move |answer: &&Answer| {
                 if cx.accepted.is_linked() || answer.newest.is_linked {
-                    // A newer log may be shorter than this one. Its length matters only for reaching the live votes.
+                    // A newer log may be shorter than this replica's log. Its length matters only for reaching the
+                    // votes in the cache.
                     window.is_ahead(cx, &answer.newest)
                         && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
@@ -397,7 +402,8 @@ impl Learner {
             out.report(Report::ConflictingVote(proposer));
         }
         let advanced = cx.accepted.position() != learning.started_at;
-        // An old log file that is damaged or gone ends each transfer at the same place, and the checkpoint replaces it [XFER-54].
+        // If an old log file of the source is damaged or gone, each transfer ends at the same decree. The replica then
+        // has to copy the source's checkpoint instead [XFER-54].
         let is_stuck = cx.settings.stores_state
             && (learning.last.is_some() || learning.reached.is_some())
             && cx.accepted.decree() < learning.checkpoint
@@ -422,7 +428,8 @@ impl Learner {
         self.copying = Some((fetch, source.member, source.log.checkpointed_decree));
     }
 
-    /// Returns true if this transfer was to replace the state. A source that has failed is avoided for a while [HARD-378].
+    /// Ends the copy of a checkpoint that was to replace this replica's state. Returns false if `fetch` is another
+    /// transfer. A source that has failed is avoided for a while [HARD-378].
     pub(super) fn end_copy(
         &mut self,
         cx: &Context,
@@ -460,8 +467,9 @@ fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
         window.learns_from(cx)
     };
     let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    // A state on disk is useless after the copy of a checkpoint, until another state is copied too. If the members that have chosen
-    // the checkpoint's decree gave theirs up, its source would have the only one. So they continue their own log where they can.
+    // After a member copies a checkpoint, its state on disk is useless until it has copied a state too. If all members
+    // that chose the checkpoint's decree gave up their states, only the source would have one. So members continue
+    // their own log where they can.
     let may_continue =
         cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
     if (from == Decree::ZERO && lacks_only_zero) || may_continue {

@@ -1,8 +1,9 @@
-//! Read leases: a primary reads without a question while a majority has said that it helps to elect nobody else.
+//! Read leases: a primary answers reads without asking the other members, while a majority has promised not to elect
+//! anybody else.
 //!
-//! This is the only rule that relies on clocks. The primary counts from before its heartbeat left, and uses four fifths of the time. So
-//! each clock may run a tenth too fast or too slow, but none may stand still. A member that starts has forgotten what it has
-//! granted, and so waits for one lease.
+//! This is the only rule that relies on clocks. The primary counts a lease from before its heartbeat left, and uses
+//! four fifths of the lease. So each clock may run a tenth too fast or too slow, but no clock may stand still. A member
+//! that starts has forgotten which leases it has granted, and so waits for the length of one lease.
 
 use std::time::Duration;
 
@@ -13,10 +14,11 @@ use crate::wire::HeartbeatResponse;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// The end of what an earlier run may have granted, and of what this one has.
+    /// The end of any lease that an earlier run may have granted. `granted_until` is the end of the lease that this run
+    /// has granted.
     forgotten_until: Instant,
     granted_until: Instant,
-    /// Answers to heartbeats up to this one grant nothing.
+    /// Answers to heartbeats with this timestamp or an earlier one grant no lease.
     given_up: Instant,
 }
 
@@ -25,25 +27,27 @@ impl Lease {
         Lease { forgotten_until: now + length.unwrap_or_default(), ..Lease::default() }
     }
 
-    /// Until when this replica neither promises nor stands for election, if it is bound at present.
+    /// Until when a granted lease keeps this replica from promising a ballot or starting an election. `None` if no
+    /// lease binds it.
     pub(super) fn bound_until(&self, cx: &Context) -> Option<Instant> {
         let until = self.forgotten_until.max(self.granted_until);
         (cx.now < until && !cx.decides_alone()).then_some(until)
     }
 
-    /// Answers the newest heartbeat, and returns what it grants.
+    /// Grants a lease in answer to the newest heartbeat, and returns its length. A length of zero also ends an earlier
+    /// lease.
     pub(super) fn grant(&mut self, cx: &Context, is_asked: bool) -> Duration {
         let length = cx.settings.read_lease.filter(|_| is_asked && cx.votes).unwrap_or_default();
         self.granted_until = cx.now + length;
         length
     }
 
-    /// The primary that has decided a change of the configuration has no lease any more.
+    /// Ends the granted lease: a primary that has decided a change of the configuration no longer uses its lease.
     pub(super) const fn configuration_changed(&mut self, cx: &Context) {
         self.granted_until = cx.now;
     }
 
-    /// Answers to the heartbeats up to this one grant nothing.
+    /// Makes the answers to all heartbeats up to `heartbeat` grant no lease.
     pub(super) const fn void_until(&mut self, heartbeat: Instant) {
         self.given_up = heartbeat;
     }

@@ -1,37 +1,43 @@
 //! The capacities of the tables and queues in the engine and the node.
 //!
-//! A table without an entry here has no limit of its own, because each entry ends with its owner: a connection, a member of the
-//! configuration, a term or a log file. A full table never drops or locks out what a present member needs.
+//! A table that is not listed here needs no limit of its own, because each of its entries ends with its owner: a
+//! connection, a member of the configuration, a term or a log file. A full table never drops or locks out what a
+//! present member needs.
 
 use std::collections::BTreeMap;
 
-/// How much a replica remembers. These are no settings: every replica ships with [`Limits::DEFAULT`], and the simulator draws
-/// smaller ones. None of them shapes the replicated state or a format, so the members of a set need not agree on them.
+/// How much a replica remembers. These limits are not settings: every real replica uses [`Limits::DEFAULT`], and the
+/// simulator draws smaller ones. No limit affects the replicated state or a format, so the members of a set need not
+/// agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// The entries that one table has for replicas outside the configuration. Members have their places besides.
+    /// How many entries one table has for replicas outside the configuration. The entries of members do not count.
     pub non_members: usize,
-    /// The runs of one member whose forwarded batches a primary tells apart in one term. A further run makes it begin a new term.
+    /// How many runs of one member a primary takes forwarded batches from in one term. A further run makes the primary
+    /// begin a new term.
     pub forwarding_runs: usize,
-    /// The bytes of a forwarded batch, unless it is one request.
+    /// The most bytes in a forwarded batch, unless the batch is a single request.
     pub forwarded_bytes: usize,
-    /// The forwarded batches that may be on their way. Further requests gather meanwhile.
+    /// How many forwarded batches may be on their way to the primary. Further requests wait, and form the next batch.
     pub forwarded_batches: usize,
-    /// The bytes of a vote that requests are batched into [WIRE-89].
+    /// The most bytes in a vote that requests are batched into [WIRE-89].
     pub batched_bytes: u64,
-    /// The rounds of consistent reads whose decree has not passed yet. Further reads wait for the next round.
+    /// How many rounds of consistent reads may wait for their decree to pass. Further reads wait for the next round.
     pub read_rounds: usize,
-    /// The answers that wait for the application's consent. Beyond that the oldest is dropped, like a lost message.
+    /// How many answers may wait for the application's consent. Beyond that the oldest is dropped, like a lost message.
     pub unapproved_answers: usize,
-    /// The messages that wait for the log, and those that wait for a small file. More are dropped like lost messages, so that a
-    /// hanging disk does not fill the memory.
+    /// How many messages may wait for the log, and how many for a small file. Beyond that, messages are dropped like
+    /// lost ones, so that a hanging disk does not fill the memory.
     pub held_messages: usize,
-    /// The times at which unexecuted decrees were chosen, four for each second. Later decrees get the time of the next free mark.
+    /// How many entries record when the unexecuted decrees were chosen. Four entries are added each second. When the
+    /// table is full, later decrees get the time of the next free entry.
     pub lag_marks: usize,
-    /// The newest decrees whose hash of the history is kept even if their log is deleted. Of earlier ones only samples remain.
+    /// For how many of the newest decrees the hash of the history is kept, even if their log is deleted. Of earlier
+    /// decrees only samples remain.
     pub history_hashes: usize,
-    /// The newest commands whose answers are told apart, in 16 bytes each. An earlier difference is narrowed to a range of decrees.
+    /// For how many of the newest commands a checksum of the answer is kept, in 16 bytes each. A difference in earlier
+    /// answers is only narrowed to a range of decrees.
     pub answer_checksums: usize,
 }
 
@@ -51,7 +57,8 @@ impl Limits {
         answer_checksums: 1 << 18,
     };
 
-    /// Makes room for `key` in a table. Drops the entry of a non-member with the lowest `worth`, and never one of a member.
+    /// Makes room for `key` in a table. Drops the entry of the non-member with the lowest `worth`, and never the entry
+    /// of a member.
     pub fn make_room<K: Copy + Ord, V, W: Ord>(
         &self,
         table: &mut BTreeMap<K, V>,

@@ -1,4 +1,5 @@
-//! The configurations before the voting one: those of the executed state, defunct ones, and invitations to leave them.
+//! The configurations before the voting one: which one the executed state has, which are defunct, and the invitations
+//! that bring members into the voting configuration.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -28,8 +29,9 @@ pub(super) struct Membership {
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// When a member first answered the status rounds of this replica from a defunct configuration, and what had passed then.
-    /// Only a further decree resets it: a member that may not lead changes its role in every round.
+    /// When a member first answered this replica's status rounds from a defunct configuration, and the last passed
+    /// decree at that time. Only a further decree resets this, and not a change of role, because a member that may not
+    /// lead changes its role in every round.
     lacks_members_since: Option<(Instant, Decree)>,
 }
 
@@ -60,12 +62,12 @@ impl Membership {
         reached.next().unwrap_or_else(|| self.state_configuration()).clone()
     }
 
-    /// The voting configuration is the first one, and so that of the state too.
+    /// The set has been founded, so the voting configuration is also the configuration of the state.
     pub(super) fn on_founded(&mut self, cx: &Context) {
         self.state_configurations = [cx.configuration.clone()].into();
     }
 
-    /// A change of the members that has passed waits for its execution.
+    /// If the passed vote changes the members, queues the new configuration until that vote is executed.
     pub(super) fn note_passed(&mut self, cx: &Context, vote: &Vote) {
         if let Some(members) = vote.reconfiguration() {
             let number = cx.configuration.number.saturating_add(1);
@@ -77,7 +79,7 @@ impl Membership {
         }
     }
 
-    /// The state enters each configuration whose change is executed.
+    /// Moves the state to the newest configuration whose change has been executed.
     pub(super) fn note_executed(&mut self, decree: Decree) {
         while self.state_configurations.get(1).is_some_and(|next| next.initial_decree.previous() <= decree) {
             self.state_configurations.pop_front();
@@ -182,10 +184,12 @@ impl Membership {
         }
     }
 
-    /// Invites a member that answers from a defunct configuration, when the status rounds have led nowhere for two election
-    /// delays. It would ask for an invitation at a vote or Prepare, but without it there may be no majority for one [HARD-396].
-    /// A secondary also invites it while a long vote is on its way: an invitation of the primary would wait behind that vote, and
-    /// name a checkpoint that is gone by then.
+    /// Invites a member that answers from a defunct configuration, when the status rounds have had no result for two
+    /// election delays. That member would ask for an invitation when it receives a vote or Prepare, but without the
+    /// member there may be no majority to send either [HARD-396].
+    ///
+    /// A secondary also invites such a member while a long vote is on its way. The primary's invitation would wait for
+    /// that vote, and would name a checkpoint that is gone when the invitation arrives.
     pub(super) fn invite_again(
         &mut self,
         cx: &Context,

@@ -49,7 +49,7 @@ impl Outbox {
     pub fn appended(&mut self, through: AppendSeq) -> Vec<(Destination, Message)> {
         assert!(through >= self.durable, "durability never goes backwards");
         self.durable = through;
-        // Messages are large, so they are moved once, and into no more room than they need.
+        // Messages are large, so each is moved only once, into a list of exactly the right size.
         let mut released =
             Vec::with_capacity(self.waiting.iter().filter(|(seq, ..)| *seq <= through).count());
         while let Some(at) = self.waiting.iter().position(|(seq, ..)| *seq <= through) {

@@ -1,4 +1,5 @@
-//! Who takes part at present: whether this replica does, and whether a majority of proposed members would.
+//! Who participates at present: whether this replica does, and whether a majority of the members of a proposed change
+//! would.
 
 use std::fmt;
 
@@ -12,30 +13,30 @@ use crate::wire::{Announcement, StatusResponse};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unready {
-    /// It is no member.
+    /// The replica is not a member.
     Inactive,
-    /// Its directory may lack something.
+    /// The replica's directory may have lost promises or votes.
     Waits(Wait),
-    /// Too few members answer it.
+    /// Too few members answer the replica.
     NoMajority {
-        /// The voting members that do not.
+        /// The voting members that do not answer.
         silent: Vec<MemberId>,
     },
-    /// It fetches votes or a checkpoint.
+    /// The replica is fetching votes or a checkpoint.
     CatchesUp,
-    /// It stands for election, or finds out whether it should.
+    /// The replica is a candidate, or is finding out whether it should start an election.
     Election,
-    /// It is a secondary, and has acknowledged no vote lately.
+    /// The replica is a secondary, and has acknowledged no vote lately.
     NoVotes,
-    /// It is primary, and no vote was chosen lately.
+    /// The replica is the primary, and no vote was chosen lately.
     NothingChosen,
-    /// It copies the application's state.
+    /// The replica is copying the application's state.
     LacksState,
-    /// A write to its log does not end.
+    /// A write to the replica's log does not end.
     LogHangs,
-    /// It refuses the votes of the primary, because it has promised a higher ballot.
+    /// The replica refuses the votes of the primary, because it has promised a higher ballot.
     HigherPromise,
-    /// Its application does not let it answer.
+    /// The application does not let the replica acknowledge votes.
     NoConsent,
 }
 
@@ -77,28 +78,29 @@ impl fmt::Display for Unready {
     }
 }
 
-/// What a member of a proposed set has answered to [`question_for_newcomers`](super::Engine::question_for_newcomers). `None`: nothing.
+/// A member of a proposed set, and its answer to [`question_for_newcomers`](super::Engine::question_for_newcomers).
+/// `None` means that it has not answered.
 pub type Probe = (MemberId, Option<(StatusResponse, Option<Announcement>)>);
 
 /// Why a proposed member would not vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Absence {
-    /// Nobody answers at its learn port.
+    /// Nobody answers at the member's learn port.
     Silent,
-    /// This member answers there.
+    /// This other member answers at the member's learn port.
     OtherMember(MemberId),
-    /// It takes packets on this port, and the proposal names another.
+    /// The member takes packets on this port, and the proposal names another port.
     OtherPort(u16),
-    /// It belongs to another set.
+    /// The member belongs to another set.
     OtherSet,
-    /// It is a member, and has acknowledged no vote lately.
+    /// The member is in the set already, and has acknowledged no vote lately.
     NotFollowing,
-    /// It is new, and the primary has no checkpoint to start it from.
+    /// The member is new, and the primary has no checkpoint from which it could start.
     NoCheckpoint,
-    /// It is a voter with a new address, and the replica there has another directory.
+    /// The member is a voter with a new address, and the replica at that address has another directory.
     OtherDirectory,
-    /// It has a new address, and another process answers at the old one.
+    /// The member has a new address, and another process still answers at the old address.
     Twice,
 }
 
@@ -149,8 +151,9 @@ pub(super) fn absence(
     }
     let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
     if known.is_some() {
-        // Its acknowledgement of the first vote of this primary may be on its way.
-        // But a member has the votes before it has a state on disk.
+        // A member that has the newest vote counts as following, because its acknowledgement of this primary's first
+        // vote may be on its way. That does not hold with a state on disk, because a member gets the votes before it
+        // has the state.
         let is_level = cx.newest_in(&answer.header).position == cx.accepted.position();
         let has_vote = works && is_level && !cx.settings.stores_state;
         return (!follows && !has_vote).then_some(Absence::NotFollowing);

@@ -50,8 +50,9 @@ pub(in crate::engine) enum Candidacy {
 }
 
 impl Leadership {
-    /// This Prepare is sent, and is the last record of the log. `is_in_place`: the application takes this replica for the primary
-    /// meanwhile, so it may wait no longer than a primary.
+    /// Begins to collect promises for `prepare`, which has been sent and is the last record of the log. With
+    /// `is_in_place`, the application still regards this replica as the primary, so the candidate waits no longer for a
+    /// majority than a primary would.
     pub(in crate::engine) fn begin_candidacy(
         &mut self,
         cx: &Context,
@@ -131,7 +132,8 @@ impl Leadership {
         }
     }
 
-    /// A promise brings the last vote with it, and a long one needs its time.
+    /// Gives the candidate more time while a long message moves. A promise carries the member's last vote, which may be
+    /// long.
     pub(super) fn prolong_candidacy(&mut self, cx: &Context) {
         if let Some(candidate) = &mut self.candidate {
             candidate.gives_up_at = candidate.gives_up_at.max(cx.now + cx.election_delay);
@@ -167,7 +169,8 @@ impl Leadership {
             let has_promised = |member: &MemberId| candidate.promises.contains(member);
             let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
             if cx.settings.fast_failover && is_cheap {
-                // A member ignores it during its own status round, and a new connection may have missed it.
+                // A member ignores the Prepare during its own status round, and a peer with a new connection may have
+                // missed it.
                 out.resend_to_idle(cx, &message, has_promised);
             } else {
                 out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);
@@ -175,7 +178,8 @@ impl Leadership {
             let resend_at = cx.now + self.next_pause(cx, RESEND_INTERVAL);
             if let Some(candidate) = &mut self.candidate {
                 candidate.resend_at = resend_at;
-                // Not earlier: a peer without a connection is due sooner, and would keep the others from ever being due.
+                // `sent_at` advances only now. A resend to a disconnected peer is due sooner, and if it advanced
+                // `sent_at`, the connected peers would never become due.
                 if cx.now >= unheard + cx.settings.receive_timeout {
                     candidate.sent_at = cx.now;
                 }

@@ -1,6 +1,6 @@
-//! The timing of elections with fast fail-over: a closed connection is evidence, steps are repeated within milliseconds, and a member
-//! starts an election only if a majority has lost the primary too (pre-vote).
-//! Without the option, all times are those of legacy.
+//! The timing of elections with fast fail-over. A closed connection counts as evidence that the primary has failed, the
+//! steps of an election are repeated within milliseconds, and a member starts an election only if a majority has lost
+//! the primary too (pre-vote). Without the setting, all times are those of the legacy library.
 
 use std::mem;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::engine::proposer::Proposer;
 use crate::engine::subscription::Subscription;
 use crate::types::{Ballot, MemberId, RareBranch};
 
-/// The pause before a step of an election is first repeated. Each further one is half as long again.
+/// The pause before a step of an election is first repeated. Each further pause is 1.5 times as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
 impl Leadership {
@@ -36,14 +36,15 @@ impl Leadership {
         }
     }
 
-    /// A vote has arrived. A replica that catches up has no heartbeats, so these are its signs, and they may be a `heartbeat_interval` apart.
+    /// A vote has arrived. A replica that catches up gets no heartbeats, so only votes show it that the primary lives.
+    /// They may be a `heartbeat_interval` apart.
     pub(in crate::engine) fn heard_vote(&mut self, cx: &Context, ballot: Ballot) {
         if cx.settings.fast_failover && cx.role == Role::Initializing && ballot >= cx.promised {
             self.live_primary = Some((ballot.member, cx.now + cx.settings.heartbeat_interval));
         }
     }
 
-    /// How long ago this replica had a sign of a primary that may still live.
+    /// How long ago this replica last heard from a primary that may still be alive.
     pub(in crate::engine) fn primary_heard_ago(
         &self,
         cx: &Context,
@@ -84,7 +85,8 @@ impl Leadership {
         }
     }
 
-    /// A configuration has ended whose primary was `primary`. That one continues if it can.
+    /// Sets the timer for the first election of a new configuration. `primary` led the last configuration, and goes
+    /// first if it still votes.
     pub(in crate::engine) fn hasten_first_election(
         &mut self,
         cx: &Context,
@@ -98,7 +100,8 @@ impl Leadership {
         self.pause = Duration::ZERO;
     }
 
-    /// The status round is the pre-vote. It fails if its answers show that an election would depose a primary which others follow.
+    /// Whether the pre-vote, which is the status round, fails: its answers show that an election would depose a primary
+    /// that other members follow.
     pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
         let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
         cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()

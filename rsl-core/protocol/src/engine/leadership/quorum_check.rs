@@ -1,7 +1,7 @@
 //! When a primary steps down by itself: a majority no longer answers, or its log hangs.
 //!
-//! While members answer, a primary that gets nothing done only stalls (`watch_progress`), and keeps its
-//! requests until another one is elected. If all disks are slow, no successor would do better.
+//! While members answer, a primary that makes no progress only stalls (`watch_progress`), and keeps its requests until
+//! another primary is elected. If all disks are slow, no successor would do better.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl QuorumCheck {
 }
 
 impl Leadership {
-    /// A vote is proposed. If nothing waited before it, the time starts here.
+    /// A vote is proposed. If no log record was pending before it, the next check counts from now.
     pub(in crate::engine) fn start_quorum_check(&mut self, cx: &Context) {
         if cx.log.all_durable() {
             self.check.checked_at = cx.now;

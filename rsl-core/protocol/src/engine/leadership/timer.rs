@@ -7,7 +7,7 @@ use crate::engine::context::Context;
 use crate::engine::subscription::Subscription;
 use crate::types::{Instant, MemberId};
 
-/// How long a founder leaves the first election to each founder before it.
+/// How long a founder leaves the first election to each founder with a higher id.
 const FOUNDERS_TURN: Duration = Duration::from_millis(300);
 
 /// When a secondary without a newer vote starts a status round, after which it may start an election. `None`: never.
@@ -25,7 +25,7 @@ impl ElectionTimer {
 pub(in crate::engine) enum Reason {
     /// This replica has accepted a vote for another decree [PROTO-66].
     NextVote { received_at: Instant },
-    /// It has promised a higher ballot, whose owner gets time to win [PROTO-69].
+    /// This replica has promised a higher ballot, whose owner gets time to win [PROTO-69].
     HigherPromise,
     /// A heartbeat of the primary has arrived.
     Heartbeat,
@@ -33,23 +33,25 @@ pub(in crate::engine) enum Reason {
     LongMessage,
     /// The connection to the primary has closed.
     PrimaryClosed,
-    /// A secondary always has a timer. A learned re-proposal sets none, and a higher promise may keep out all later votes
-    /// [PROTO-117].
+    /// A secondary must always have a timer. Learning a re-proposal sets no timer, and a higher promise may keep out
+    /// all later votes, which would set one [PROTO-117].
     Following,
     /// A status round has ended, and the youngest vote in its answers has this age [PROTO-117].
     StatusRound { age: Duration },
-    /// This replica has founded the set. All founders get there together, and the Prepare of a slower one would depose the
-    /// winner. So they take turns, beginning with the highest id, whose first ballot no other one exceeds [V7-57].
+    /// This replica has founded the set. All founders finish at about the same time, and the Prepare of a slower
+    /// founder would depose the winner. So the founders take turns. The highest id goes first, because no other first
+    /// ballot exceeds its own [V7-57].
     Founded,
     /// No other member votes, so there is nobody to wait for.
     SoleVoter,
-    /// An election is due, but something prevents it at least until then [PROTO-62].
+    /// An election is due, but something prevents it at least until `until` [PROTO-62].
     Prevented { until: Instant },
     /// The application declines to lead, or no ballot is left [PROTO-124].
     Declined,
     /// This replica has given up leadership. It starts an election only if the others elect nobody [HARD-321].
     Relinquished,
-    /// With fast fail-over, a configuration has begun. The primary of the last one continues if it can.
+    /// With fast fail-over, a configuration has begun. The `primary` of the last configuration goes first if it still
+    /// votes.
     NewConfiguration { primary: MemberId },
     /// This replica is not a member [PROTO-74].
     Removed,

@@ -1,4 +1,5 @@
-//! Long messages on slow links. While the bytes of one move, no timer takes the silence for a failure.
+//! Long messages on slow links. While the bytes of a long message move, no timer treats the lack of other messages as a
+//! failure.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ pub(super) struct Traffic {
     moving: BTreeSet<MemberId>,
     /// The earliest time to send the next `Busy` signal.
     signal_at: Instant,
-    /// When a secondary has last received that signal, or seen a long message move.
+    /// When this secondary last received a `Busy` signal, or saw a long message make progress.
     heard_at: Instant,
 }
 
@@ -51,7 +52,8 @@ impl Leadership {
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
         self.prolong_candidacy(cx);
-        // A member that has got or sent its message already hears nothing else meanwhile.
+        // A member whose own transfer is complete hears nothing while the primary or candidate waits for the others.
+        // `Busy` keeps that member from starting an election.
         let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
         if is_awaited && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);

@@ -1,7 +1,8 @@
 //! Takes linked votes from the log of another member [V7-18].
 //!
-//! That log may hold votes that the source has replaced since, and votes that have not passed. So the learner follows the stream
-//! in `pending`, which continues its own log, and logs those votes only when the last one is newer than its own newest.
+//! The source's log may hold votes that the source has replaced since, and votes that have not passed. So the learner
+//! collects the votes that continue its own log in `pending`. It logs them only when the last of them is newer than its
+//! own newest vote.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -39,7 +40,7 @@ impl Learning {
             self.drop_pending(..);
             return Ok(VecDeque::new());
         }
-        // A vote replaces those of its decree and after it.
+        // A vote replaces the pending votes of its own decree and of all later decrees.
         self.drop_pending(self.pending.partition_point(|pending| pending.decree() < decree)..);
         if fits_own_log(cx, window, &vote) {
             self.drop_pending(..);
@@ -69,7 +70,8 @@ impl Learning {
         Ok(taken)
     }
 
-    /// Checks that `vote` follows the last vote of the stream. `has_reached`: the stream has had the decree before it.
+    /// Checks that `vote` follows the last vote of the stream. `has_reached`: the stream has delivered the decree
+    /// before `vote`.
     fn check_follows(
         &mut self,
         cx: &Context,
@@ -86,7 +88,8 @@ impl Learning {
         if is_linked {
             return Ok(());
         }
-        // A source that had passed the vote before did not need its re-proposal, so its log lacks what the link names.
+        // If the source had already passed the previous decree, it did not need that decree's re-proposal. Its log then
+        // lacks the vote that the link names.
         let last = self.pending.back().or_else(|| window.vote_at(cx, before));
         if !has_reached || !last.is_some_and(|last| last.decree() == before && vote.may_follow(last)) {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
@@ -96,8 +99,8 @@ impl Learning {
             return Err(Learned::Unproved);
         }
         RareBranch::LearnedOverReproposal.reached();
-        // The pending votes are chosen. Own copies of them may have higher ballots, which a crash in the middle of the pending
-        // votes must not take back.
+        // The pending votes are chosen. This replica's own copies of them may have higher ballots. It keeps those
+        // copies, so that a crash in the middle of logging the pending votes does not lower the ballots.
         let own = |pending: &Vote| window.vote_at(cx, pending.decree()).filter(|own| own.same_value(pending));
         let after = self.pending.iter().skip(1).chain([vote]);
         let held = self.pending.iter().map_while(own).zip(after).enumerate();
@@ -107,10 +110,10 @@ impl Learning {
     }
 }
 
-/// Whether `vote` may follow this replica's own votes, without any pending one.
+/// Whether `vote` may directly follow this replica's own votes, without a pending vote in between.
 fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
     let decree = vote.decree();
-    // The own vote before may be a re-proposal, under another ballot than both links name.
+    // This replica's previous vote may be a re-proposal, whose ballot differs from the ballot that both links name.
     let has_same_link = window.vote_at(cx, decree).is_some_and(|own| own.link() == vote.link())
         && window.vote_at(cx, decree.previous()).is_some_and(|before| vote.may_follow(before));
     decree <= cx.accepted.decree().next() && (window.log_matches(cx, vote) || has_same_link)
@@ -123,7 +126,7 @@ fn needs_base(cx: &Context, window: &LogWindow, first: &Vote) -> bool {
         && window.repeated_ballot(cx).is_some_and(|own| own > first.ballot())
 }
 
-/// More bytes of votes than a log can hold without a majority: a full window, and the last vote of either end.
+/// An upper bound for the bytes of unchosen votes in a log: a full window, plus one vote at each end.
 const fn most_unpassed(cx: &Context) -> u64 {
     cx.settings.window.bytes + 2 * cx.settings.max_vote_len
 }

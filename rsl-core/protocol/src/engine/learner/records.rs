@@ -48,7 +48,8 @@ impl Learner {
         Ok(())
     }
 
-    /// False if the record builds on a vote that contradicts the accepted one: it would pass the wrong value [DEC-21].
+    /// Returns false if the record builds on a vote that contradicts the accepted vote. Accepting that record would
+    /// pass the wrong value [DEC-21].
     fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
         let Some(learning) = &mut self.learning else { return true };
         if let Record::Vote(vote) = record
@@ -78,7 +79,7 @@ impl Learner {
             let learning = self.learning.as_mut().ok_or(Learned::Continue)?;
             learning.follow_stream(cx, window, vote)
         } else if cx.accepted.is_linked() {
-            // Votes by the old rules are before the linked ones.
+            // Unlinked votes come before all linked votes, so this vote is old.
             Err(Learned::Continue)
         } else {
             self.take_unlinked(cx, vote)
@@ -92,7 +93,8 @@ impl Learner {
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
             None if position.decree == current.decree || follows_zero => true,
-            // The log of the source begins after the own one. Its first vote has to fit as a live vote would.
+            // The source's log begins after the end of this replica's log. The source's first vote has to fit as a vote
+            // from the primary would.
             None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
             None => cx.settings.stores_state,
             Some(last) => {
@@ -100,7 +102,8 @@ impl Learner {
                     && (position.decree == current.decree || position.decree.follows(current.decree))
             }
         };
-        // The source has committed the decree after the own newest vote, under a lower ballot than that vote has.
+        // The source has committed the decree after this replica's newest vote, under a lower ballot than that vote
+        // has.
         let has_passed_by = position.ballot < current.ballot && position.decree > current.decree.next();
         if has_passed_by && learning.last.is_some_and(|last| position.is_next(&last)) {
             return Err(Learned::Failed(FORGOTTEN_ELECTION));

@@ -1,4 +1,5 @@
-//! The sources that have gone silent in a transfer. Each has cost a receive timeout, so it is asked last [XFER-53].
+//! The sources that have gone silent in a transfer. Each of them has cost a receive timeout, so they are asked
+//! last [XFER-53].
 
 use super::Answer;
 use crate::engine::context::Context;
@@ -6,22 +7,23 @@ use crate::types::{Instant, MemberId};
 
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
-    /// Those whose last transfer has ended so, the latest last, and until when each is avoided.
+    /// The members whose last transfer ended in silence, the most recent one last, and until when each is avoided.
     members: Vec<(MemberId, Instant)>,
-    /// When the last one was added.
+    /// When the last silent source was added.
     added_at: Option<Instant>,
-    /// The last one, if it was only given up for an election, before its timeout.
+    /// The last silent source, if it was given up for an election before its timeout.
     given_up: Option<MemberId>,
-    /// The last one that was given up so, even if it has been asked since.
+    /// The last source that was given up for an election, even if it has been asked again since.
     spared: Option<MemberId>,
     wait: Wait,
 }
 
-/// A round is decided by its first answers, and a silent source may well be the quickest to answer. So it waits for the others once,
-/// and the next round waits for the best source that has answered then.
+/// The first answers decide a status round, and a silent source may well be the quickest to answer. So the learner
+/// waits one round for better sources. The next round waits only for a source that is as good as the best one of that
+/// round.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wait {
-    /// The best rank among the candidates of each round.
+    /// The best rank among the sources of the last round. A lower rank is better.
     last_round: Option<usize>,
     this_round: Option<usize>,
 }
@@ -29,13 +31,14 @@ struct Wait {
 impl SilentSources {
     pub(super) fn add(&mut self, cx: &Context, member: MemberId) {
         self.ask(member);
-        // Time enough for the other members to find it silent too, and for an election without it.
+        // This is enough time for the other members to find the source silent too, and for an election without it.
         let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
-        // Otherwise two silent sources would take turns.
+        // The sources that are still avoided stay so until the same time. Otherwise two silent sources would take
+        // turns.
         self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
         self.members.push((member, until));
         self.added_at = Some(cx.now);
-        // Inviters need not be members.
+        // An inviter need not be a member, so the entries of non-members have a limit.
         let is_other = |(silent, _): &(MemberId, Instant)| !cx.peers.contains_key(silent);
         let others = self.members.iter().filter(|known| is_other(known)).count();
         let excess = others.saturating_sub(cx.settings.limits.non_members);
@@ -45,14 +48,15 @@ impl SilentSources {
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.given_up = Some(member);
-        // It may have had no time to answer, so once it comes before those that have had a whole timeout.
+        // The source may have had no time to answer. So the first time, it ranks before the sources that were silent
+        // for a whole timeout.
         if self.spared.replace(member) != Some(member) {
             self.members.rotate_right(1);
         }
     }
 
-    /// Whether the invitations of that member are ignored. It may be the only inviter, so only a whole timeout counts, and only
-    /// until the others have had time to invite.
+    /// Whether the invitations of `member` are ignored. That member may be the only inviter. So it is ignored only
+    /// after a whole timeout of silence, and only until the other members have had time to invite.
     pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
         let for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
         let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < for_others);
@@ -75,7 +79,7 @@ impl SilentSources {
         self.wait_anew();
     }
 
-    /// The round has not waited in vain.
+    /// Lets the next round wait for better sources again, because the last wait has ended with a result.
     pub(super) const fn wait_anew(&mut self) {
         self.wait = Wait { last_round: None, this_round: None };
     }
@@ -84,8 +88,8 @@ impl SilentSources {
         self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
     }
 
-    /// The candidates that were not silent, or else the one whose silence is the oldest. `None`: wait, because more answers
-    /// `may_come`.
+    /// The candidates that were not silent, or else the candidate whose silence is the oldest. Returns `None` if the
+    /// round should wait, because more answers `may_come`.
     pub(super) fn best(&mut self, mut candidates: Vec<Answer>, may_come: bool) -> Option<Vec<Answer>> {
         let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();
