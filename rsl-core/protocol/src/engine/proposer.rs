@@ -44,11 +44,12 @@ pub(super) struct Outstanding {
     /// The append of this replica's own copy.
     seq: AppendSeq,
     pub(super) proposed_at: Instant,
-    /// The length of this vote and of all that were in flight together with it before, in bytes.
+    /// A running total of the bytes in flight: the length of this vote plus the `total` of the vote in flight before
+    /// it.
     total: u64,
 }
 
-/// What a primary keeps.
+/// The state of a primary: its queue, its votes in flight and their acknowledgements.
 #[derive(Debug, Default)]
 pub(super) struct Proposer {
     /// The application knows that this replica is the primary. Trails `role`: it is set when the first vote of a new
@@ -70,15 +71,17 @@ pub(super) struct Proposer {
     cookie: PrimaryCookie,
     /// A request with `last_decree` was queued: this primary takes no further request [PROTO-99].
     draining: bool,
-    /// This primary gets nothing done. It proposes nothing and gives no signs of life, so that the others may elect a successor.
+    /// This primary makes no progress. It proposes nothing and sends no heartbeats, so that the others may elect a
+    /// successor.
     is_stalled: bool,
-    /// Nothing from the queue is proposed before the history has its identity [V7-26].
+    /// Since when the primary waits for the set to have an identity. It proposes nothing from the queue
+    /// meanwhile [V7-26].
     awaits_identity: Option<Instant>,
     /// The mean length of the last votes with requests.
     usual_len: u64,
-    /// The writes are slowed, so votes do not grow beyond that length. Larger ones would undo it.
+    /// The writes are slowed, so a batch may not grow beyond `usual_len`. Larger batches would cancel the slowdown.
     is_slowed: bool,
-    /// The decree after that of the first vote of this term.
+    /// The decree that follows the first vote of this term.
     fence: Decree,
     /// This replica has won an election, and the application may start no decree before the first vote is chosen
     /// [PROTO-129].
@@ -102,7 +105,8 @@ impl Proposer {
         self.relinquishing
     }
 
-    /// Whether the vote that gives up leadership has just left. If it is not chosen soon, it may need a member that catches up.
+    /// Whether this primary has just proposed the vote that gives up leadership. That lasts only for a moment, because
+    /// a vote that is not chosen soon may need a member that has to catch up from this primary first.
     pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
         self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
     }
@@ -115,7 +119,8 @@ impl Proposer {
         self.is_stalled
     }
 
-    /// Whether a primary tells the others that it lives. One that takes no more requests, or gets none done, lets them notice.
+    /// Whether a primary tells the others that it is alive. A primary that is draining or stalled stays silent, so that
+    /// the others elect a successor.
     pub(super) const fn holds_office(&self) -> bool {
         !self.draining && !self.is_stalled
     }
@@ -137,8 +142,8 @@ impl Proposer {
         mem::replace(&mut self.is_slowed, yes)
     }
 
-    /// Since when a vote waits while none is chosen and no bytes move, or requests wait for the identity, which a disk that hangs
-    /// never stores.
+    /// Since when this primary has made no progress. Either a vote waits while no vote is chosen and no long message
+    /// moves, or requests wait for the set's identity, which a hanging disk never stores.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
         let since = self.waits_since().filter(|_| !cx.decides_alone());
@@ -146,7 +151,8 @@ impl Proposer {
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
-    /// When a long message has last advanced with a voter that the oldest vote waits for. The others may only forward requests.
+    /// When a long message last made progress with a voter that has not acknowledged the oldest vote. Traffic with
+    /// other members does not count, because it may consist only of forwarded requests.
     fn moved_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
         let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
@@ -185,8 +191,9 @@ impl Proposer {
         cx.role == Role::Primary && self.chosen_at.is_some()
     }
 
-    /// No proposal of an earlier primary is chosen after this decree. A majority has accepted the first vote of this one, so they
-    /// have got one decree further at most, or have lost what they had in flight.
+    /// The fence of this term: no proposal of an earlier primary is chosen after this decree. A majority has accepted
+    /// this primary's first vote, so the earlier primaries have got at most one decree further, or have lost the votes
+    /// that they had in flight.
     pub(super) fn fence(&self, cx: &Context) -> Option<Decree> {
         self.is_established(cx).then_some(self.fence)
     }
@@ -221,10 +228,12 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // Long messages that move put off a stall, so new ones must not follow for ever while nothing is chosen.
+        // A long message that moves postpones a stall. So the primary must not keep sending new votes while none is
+        // chosen.
         let progress_at = self.chosen_at.max(self.waits_since());
         let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
-        // The first vote of a term is alone: the application hears that this replica is primary when it is chosen.
+        // The first vote of a term is in flight alone, because the application learns that this replica is primary only
+        // when that vote is chosen.
         self.chosen_at.is_some()
             && !self.is_stalled
             && !is_stuck
@@ -362,7 +371,7 @@ impl Proposer {
         }
     }
 
-    /// Checks that this vote may be proposed, and notes that it is.
+    /// Asserts that `vote` may be proposed, and records the proposal.
     pub(super) fn begin_proposal(&mut self, cx: &Context, vote: &Vote) {
         assert_eq!(cx.role, Role::Primary, "only a primary proposes");
         assert_eq!(cx.promised.member, cx.settings.member, "a primary owns its ballot [PROTO-7]");
@@ -395,7 +404,8 @@ impl Proposer {
         is_in_flight
     }
 
-    /// Whether the oldest vote in flight lacks acknowledgements, so that the end of a write here cannot choose it.
+    /// Whether the oldest vote in flight still lacks acknowledgements, so that a completed local write cannot make it
+    /// chosen.
     pub(super) fn awaits_acknowledgements(&self, cx: &Context) -> bool {
         let oldest = self.outstanding.front();
         oldest.is_some_and(|oldest| self.acknowledgements_of(oldest.vote.decree()) < cx.others_needed())
@@ -405,7 +415,8 @@ impl Proposer {
         self.acks.values().filter(|acknowledged| **acknowledged >= decree).count()
     }
 
-    /// Takes the oldest vote in flight if it is chosen. A checkpoint that is due needs the own copy to be durable.
+    /// Takes the oldest vote in flight if it is chosen. While a checkpoint is due, this replica's own copy has to be
+    /// durable too.
     pub(super) fn take_chosen(
         &mut self,
         cx: &Context,
@@ -438,8 +449,8 @@ impl Proposer {
         self.acks.get(&member).is_none_or(|decree| *decree < newest.decree()).then_some(newest)
     }
 
-    /// Resends the newest outstanding vote [PROTO-106]. A member that lacks those before it learns them. Steps down if the
-    /// oldest one has waited too long [PROTO-109].
+    /// Resends the newest outstanding vote. A member that lacks the earlier votes fetches them [PROTO-106]. Steps down
+    /// if the oldest vote has waited too long [PROTO-109].
     pub(super) fn run_resend_timer(&mut self, cx: &Context, out: &mut Emitter, claims: &Claims) -> Tenure {
         if !is_due(self.resend_at, cx.now) {
             return Tenure::Continues;
@@ -461,7 +472,7 @@ impl Proposer {
         }
         let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
         if cx.settings.fast_failover && newest.vote.encoded().len() <= SHORT_VOTE {
-            // A member that was behind has dropped it, and acknowledges only a vote that it is sent.
+            // A member that was behind has dropped the vote, and it acknowledges only a vote that is sent to it.
             out.resend_to_idle(cx, &message, has_answered);
         } else {
             out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);

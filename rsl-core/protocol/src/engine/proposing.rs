@@ -13,7 +13,8 @@ use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
 
 impl Engine {
-    /// A primary leads while it gets waiting work chosen and executed, or its bytes move. Otherwise it is stalled, whoever answers it.
+    /// Decides whether this primary is stalled. It makes progress while its waiting votes get chosen and executed, or
+    /// while a long message moves. Otherwise it is stalled, even if the members answer it.
     pub(super) fn watch_progress(&mut self) {
         if self.cx.role != Role::Primary || self.cx.stopped {
             return;
@@ -41,7 +42,8 @@ impl Engine {
         self.proposer.stuck_since(&self.cx).map(|since| since + self.cx.majority_timeout())
     }
 
-    /// When a primary looks at its progress again. An execution that continues does not wake it.
+    /// When a primary checks its progress again. A stalled primary polls, because an execution that continues causes no
+    /// turn.
     pub(super) fn progress_check_at(&self) -> Option<Instant> {
         if self.proposer.is_stalled() {
             Some(self.cx.now + self.cx.heartbeat_period())
@@ -52,7 +54,7 @@ impl Engine {
 
     /// Whether the first queued vote may be proposed when there is room.
     pub(super) fn takes_queued(&self) -> bool {
-        // A primary that has taken its last request sends no heartbeats, so nobody would report to it.
+        // A draining primary sends no heartbeats, so it would get no reports that could release the brake.
         let is_braked = self.pace.holds_requests() && !self.proposer.is_draining();
         self.proposer.has_queued_votes()
             && !self.handover.holds_requests()
@@ -60,8 +62,8 @@ impl Engine {
             && !self.proposer.awaits_identity()
     }
 
-    /// A primary proposes the next vote, if none is outstanding [PROTO-102]. A replica that has lost leadership
-    /// tells the application [PROTO-127].
+    /// A primary proposes the next vote, if there is room for another vote in flight [PROTO-102]. A replica that has
+    /// lost leadership tells the application [PROTO-127].
     pub(super) fn propose_or_demote(&mut self) {
         if self.cx.stopped {
             return;
@@ -93,7 +95,7 @@ impl Engine {
         }
     }
 
-    /// Names the voter that can lead soonest, before the vote that gives up the leadership leaves [V7-57].
+    /// Names the voter that can take over soonest. The message leaves before the vote that gives up leadership [V7-57].
     fn name_successor(&mut self) {
         let (cx, pace) = (&self.cx, &self.pace);
         let has_acknowledged = |member| {
@@ -107,7 +109,7 @@ impl Engine {
         }
     }
 
-    /// Tells the members where their batches are, before the vote leaves.
+    /// Tells each member where its forwarded batches are in the vote for `decree`, before that vote leaves.
     fn tell_places(&mut self, decree: Decree, mut shares: Vec<Share>) {
         shares.sort_by_key(|share| share.member);
         for own in shares.chunk_by(|a, b| a.member == b.member) {
@@ -119,8 +121,9 @@ impl Engine {
         }
     }
 
-    /// Tells the members which of their batches this term will never propose, so that the next primary can have them. Their own search
-    /// for the bytes of a request cannot tell it from an equal one of somebody else.
+    /// Tells each member which of its batches this primary will never propose, so that the member can send them to the
+    /// next primary. The member cannot find that out alone: searching the log for the bytes of a request may find
+    /// another caller's equal request.
     fn end_forwarding(&mut self) {
         for member in self.heartbeats.subscribers().chain([self.cx.settings.member]) {
             let ended = Named::ForwardsEnded(self.cx.term_header(), self.proposer.last_proposed(member));
@@ -161,7 +164,8 @@ impl Engine {
         }
     }
 
-    /// A non-voting member participates by this answer. A voting one that gives it lacks the application's state, and does not.
+    /// Handles a `VoteLearned`, which shows that a non-voting member participates. A voting member sends this answer
+    /// only while it lacks the application's state, and then it does not count as participating.
     pub(super) fn on_vote_learned(&mut self, header: &Header) {
         if self.cx.role == Role::Primary && !self.cx.is_voter(header.member) {
             self.cx.note_peer_vote(header.member, header.decree, header.payload);
@@ -203,7 +207,7 @@ impl Engine {
         } else {
             let recovered = !self.proposer.is_primary();
             self.proposer.promote(&mut self.out);
-            // Those that an earlier primary has proposed are chosen together with the first vote of this one [V7-14].
+            // An earlier primary's votes are chosen together with this primary's first vote [V7-14].
             self.pass_before(chosen.vote.decree());
             self.window.take_unpassed(chosen.vote.decree());
             self.pass(chosen.vote, chosen.proposal.tokens, chosen.proposal.change);
@@ -224,18 +228,21 @@ impl Engine {
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
-        // A vote would void the Prepare of a successor, which needs the time of a disk write.
+        // During a handover the empty vote waits longer. It would void the successor's Prepare, which takes the time of
+        // a disk write.
         let grace = if self.handover.holds_requests() { self.cx.election_delay / 4 } else { Duration::ZERO };
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
-    /// Whether somebody may wait for a vote at the fence.
+    /// Whether the primary has yet to propose the vote at the fence, while a member with forwarded requests may be
+    /// waiting for it.
     fn lacks_fence(&self) -> bool {
         let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
     }
 
-    /// Whether the empty vote can be left out. Only a later vote proves in the logs that requests are chosen, and a restore needs that.
+    /// Whether the primary can leave out the empty vote. It cannot after a vote with requests: only a later vote proves
+    /// in the logs that those requests are chosen, and a restore needs that proof.
     fn needs_no_vote(&self) -> bool {
         self.cx.settings.fast_failover
             && self.proposer.is_established(&self.cx)
@@ -246,7 +253,8 @@ impl Engine {
             && self.heartbeats.all_hold_newest(&self.cx)
     }
 
-    /// A primary without peers sends no heartbeat, which would note that it is idle.
+    /// Whether this primary is idle and has no peers. Such a primary sends no heartbeats, so `Heartbeats::idle_at` is
+    /// never set.
     pub(super) fn is_idle_alone(&self) -> bool {
         self.cx.peers.is_empty() && !self.proposer.has_votes_in_flight() && self.needs_no_vote()
     }
@@ -304,7 +312,8 @@ impl Engine {
             && !self.handover.holds_requests()
     }
 
-    /// Frees the secondaries, so that they can elect a successor. The caller has made `asks_for_lease` false.
+    /// Releases the secondaries from their leases, so that they can elect a successor. The caller has made
+    /// `asks_for_lease` false.
     pub(super) fn give_up_lease(&mut self) {
         if self.cx.settings.read_lease.is_some() {
             self.heartbeats.forget_leases();
@@ -313,7 +322,8 @@ impl Engine {
         }
     }
 
-    /// Until when nothing can be chosen that this replica does not know, if that holds at present.
+    /// Until when this primary's lease guarantees that no other primary gets a vote chosen. `None` if it has no lease
+    /// at present.
     pub(super) fn lease_until(&self) -> Option<Instant> {
         let length = self.cx.settings.read_lease.filter(|_| {
             self.asks_for_lease() && self.proposer.is_established(&self.cx) && !self.cx.stopped

@@ -1,16 +1,16 @@
-//! The read index: finds, without a log record, the decree that the state must have reached to contain everything that was answered
-//! before a read began.
+//! The read index: the decree that the state must have reached to contain every write that was answered before a read
+//! began. Finding it needs no log record.
 //!
-//! The replica asks all members for their newest accepted votes. What was answered before is chosen, so a majority has
-//! that vote or a later one on stable storage, and every two majorities share a member. The highest decree in the answers
-//! of a majority is therefore late enough. Legacy replicas answer the same question in every version [PROTO-48].
+//! The replica asks all members for their newest accepted votes. Every answered write is chosen, so a majority has its
+//! vote or a later one on stable storage, and any two majorities share a member. The highest decree in the answers of a
+//! majority is therefore late enough. Legacy replicas answer the same question in every version [PROTO-48].
 //!
-//! A primary knows what was chosen under its ballot, so it needs only the answers of members that have promised a higher one. With
-//! a [lease](super::lease) it asks nobody. Without votes in flight it first asks only those who were its majority last time: further
-//! answers would come too late to count, and delay the next round.
+//! A primary knows what was chosen under its own ballot, so it uses only the decrees of members that have promised a
+//! higher ballot. With a [lease](super::lease) it asks nobody. Without votes in flight, it first asks only the members
+//! that formed its majority last time. Further answers would come too late to count, and would delay the next round.
 //!
-//! A secondary learns from the vote for the next decree that its newest one is chosen. So that a read need not wait for
-//! that, the answer of the primary says it.
+//! A secondary normally learns that its newest vote is chosen from the vote for the next decree. The primary's answer
+//! also says so, so that a read need not wait for that next vote.
 //!
 //! Each ReadIndexQuery has a number, so a late answer cannot count for a later round.
 
@@ -26,7 +26,8 @@ use crate::wire::{Header, Named, StatusResponse};
 
 /// If the members that were asked first have not answered within this time, all are asked.
 const FIRST_CHOICE: Duration = Duration::from_millis(4);
-/// One in so many questions goes to all members at once, because another one may have become the quickest.
+/// Once in this many rounds, the question goes to all members at once, because another member may have become the
+/// quickest.
 const ALL_EVERY: u64 = 64;
 
 /// The number of a read. Later reads have higher numbers.
@@ -43,17 +44,18 @@ struct Round {
     widens_at: Option<Instant>,
     /// The configuration that was asked.
     configuration: u32,
-    /// The ballot of this replica, if it was primary.
+    /// This replica's ballot, if it was primary when it asked.
     led: Option<Ballot>,
-    /// The newest accepted decree of this replica, if it votes. Of a primary, the last that has passed.
+    /// This replica's own answer: its newest accepted decree, or the last passed decree if it is primary. 0 if it does
+    /// not vote.
     own: Decree,
-    /// The same of each member that has answered.
+    /// The decree of each member that has answered. 0 if the member has only confirmed this primary's ballot.
     answers: BTreeMap<MemberId, Decree>,
 }
 
 impl Round {
-    /// The decree that is late enough: the highest of a majority. Among several majorities the one that is least ahead
-    /// counts, so that a member with a wrong report delays no read.
+    /// The read index: the highest decree in the answers of a majority. Of several majorities, the one with the lowest
+    /// result counts, so that a member with a wrong report delays no read.
     fn decree(&self, others_needed: usize) -> Option<Decree> {
         let mut answers: Vec<Decree> = self.answers.values().copied().collect();
         answers.sort_unstable();
@@ -105,7 +107,8 @@ impl ReadIndex {
         self.found = self.waiting.take().map(|last| (last, cx.passed));
     }
 
-    /// Asks for the waiting reads, ends the rounds whose decree has passed, and repeats those without result.
+    /// Starts a round for the waiting reads, ends the rounds whose decree has passed, and repeats the rounds that had
+    /// no result.
     pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         if self.waiting.is_none() && self.rounds.is_empty() {
             return;
@@ -170,7 +173,8 @@ impl ReadIndex {
         late.chain(self.may_ask(cx).then_some(next)).min()
     }
 
-    /// Whether reads wait, and the last question has its answers.
+    /// Whether a new round may start: reads wait, the last round has enough answers, and there is room for another
+    /// round.
     fn may_ask(&self, cx: &Context) -> bool {
         let is_open =
             self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
@@ -207,8 +211,8 @@ impl ReadIndex {
         first.into_iter().for_each(|member| send_query(cx, out, number, Destination::Peer(member)));
     }
 
-    /// The members whose answers are likely to be enough. None means that all are asked. With votes in flight nobody knows whose
-    /// disk will delay its answer.
+    /// The members whose answers are likely to be enough. An empty list means that all members are asked. That is
+    /// always so with votes in flight, because any member's disk may then delay its answer.
     fn first_to_ask(&self, cx: &Context, proposer: &Proposer) -> Vec<MemberId> {
         let is_calm = proposer.is_established(cx) && !proposer.has_votes_in_flight();
         let quickest = self.quickest.iter().copied().filter(|member| cx.is_voter(*member));
@@ -217,7 +221,7 @@ impl ReadIndex {
         if is_calm && is_enough && !self.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
     }
 
-    /// Counts an answer, unless the member may have lost its history: it does not vote either.
+    /// Counts an answer, unless the member may have lost its history. Such a member does not vote either.
     pub(super) fn on_response(&mut self, cx: &Context, number: u64, response: &StatusResponse) {
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
         if knows_votes.contains(&response.state)
@@ -232,7 +236,8 @@ impl ReadIndex {
     }
 }
 
-/// Whether this replica knows the votes of the set. Others wait: they may have lost their history.
+/// Whether this replica follows the votes of the set. In any other role, reads wait, because the replica may have lost
+/// its history.
 fn follows_votes(cx: &Context) -> bool {
     !cx.stopped && matches!(cx.role, Role::Primary | Role::Secondary)
 }

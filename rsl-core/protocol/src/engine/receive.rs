@@ -41,7 +41,8 @@ macro_rules! subscriber_message {
 }
 
 impl Engine {
-    /// Handles queries and all that needs no log at once [PROTO-48]. Votes enter the cache, and the rest waits in `deferred`.
+    /// Handles queries, and all other messages that need no log, at once. Votes enter the cache, and the remaining
+    /// messages wait in `deferred` [PROTO-48].
     #[inline]
     pub(super) fn receive(&mut self, from: Origin, message: Named, deferred: &mut Vec<(Origin, Named)>) {
         if from.direction != Direction::Outbound {
@@ -81,7 +82,8 @@ impl Engine {
             }
             Named::Vote(vote) => self.cache_vote(from, vote),
             message => {
-                // Most turns have one. Room for four is too large for the allocator's quick path.
+                // Most turns have one message. The default capacity of four would be too large for the allocator's fast
+                // path.
                 if deferred.is_empty() {
                     deferred.reserve_exact(2);
                 }
@@ -201,7 +203,7 @@ impl Engine {
             return;
         }
         self.leadership.heard_vote(&self.cx, vote.ballot());
-        // An acceptor that keeps up takes all votes of this turn, so they need no limit.
+        // The cache needs no limit while the acceptor keeps up, because the acceptor then takes all votes in this turn.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
         self.acceptor.cache_verified(
             &self.cx,
@@ -276,8 +278,9 @@ impl Engine {
         }
     }
 
-    /// A member that has lost its disk may have acknowledged a vote that is not durable here yet. So the answer names that vote
-    /// too, and waits for the log. The learn port answers at once.
+    /// Answers an inquiry. A member that has lost its disk may have acknowledged a vote that is not durable here yet.
+    /// So the answer names that vote too, and waits for the log. On the learn port, the answer names only the durable
+    /// state and leaves at once.
     fn on_inquiry(&mut self, from: &Origin, query: &Header, number: u64) {
         if !self.may_answer(query) {
             return;
@@ -303,7 +306,7 @@ impl Engine {
         self.admission.note_query(&self.cx, &mut self.out, from, query);
     }
 
-    /// The status of this replica with the vote and the promise of one moment.
+    /// This replica's status, with the vote and the promise taken from `state`.
     fn describe(&self, state: &AcceptorState, query: &Header) -> StatusResponse {
         let newest = state.newest.position;
         let header = Header {
@@ -311,7 +314,8 @@ impl Engine {
             configuration: state.configuration,
             ..self.cx.own_header(newest.ballot)
         };
-        // A linked ballot names its owner among the members of the present configuration.
+        // The header names the owner of a linked vote's ballot by its index among the present members. So a vote of an
+        // earlier configuration is reported without that ballot.
         let is_current = state.configuration == self.cx.configuration.number;
         StatusResponse {
             header: if is_current { self.cx.with_newest(header, &state.newest) } else { header },
@@ -328,7 +332,7 @@ impl Engine {
         }
     }
 
-    /// Only a signal under the promised ballot counts.
+    /// Handles a signal about leadership. It counts only if it has the promised ballot.
     fn on_signal(&mut self, from: &Origin, signal: &Named) {
         let header = signal.header();
         let is_current =
@@ -355,7 +359,7 @@ impl Engine {
         }
     }
 
-    /// Only a message of the present term counts.
+    /// Handles a message between a primary and its subscribers. It counts only if it belongs to the present term.
     fn on_subscriber_message(&mut self, from: &Origin, message: Named) {
         let header = message.header();
         let sender = header.member;

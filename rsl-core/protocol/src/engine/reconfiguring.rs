@@ -93,7 +93,8 @@ impl Engine {
         self.membership.leave_configuration(&self.cx);
         let is_added = |id: &MemberId| *id != self.cx.settings.member && !self.cx.peers.contains_key(id);
         let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
-        // They send no status query before they have a checkpoint.
+        // The added members send no status query before they have a checkpoint, so their logs have to be kept from now
+        // on.
         added
             .into_iter()
             .for_each(|member| self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO));
@@ -185,7 +186,8 @@ impl Engine {
         }
         let trusted =
             own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
-        // An inviter that has gone silent may always be the first to invite again, and would hide the others [XFER-53].
+        // An inviter that has gone silent is ignored for a while. It may always be the first to invite again, and would
+        // then hide the other inviters [XFER-53].
         let is_free = self.learner.takes_invitation(&self.cx, join.header.member);
         if !is_free || !trusted || (own > 0 && !self.follows_invitation(join)) {
             return;
@@ -222,7 +224,7 @@ impl Engine {
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
         // A configuration ends with a decree, and nobody votes in it for a later decree [PROTO-23].
         let first = Decree(join.header.decree.0.wrapping_add(1));
-        // A deposed primary may have had linked votes in flight beyond that.
+        // A deposed primary may have had linked votes in flight beyond that last decree, so only passed decrees count.
         let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
         let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
         if contradicted {

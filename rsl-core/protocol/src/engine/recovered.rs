@@ -16,7 +16,8 @@ pub struct Restart {
     pub votes: Vec<Vote>,
     /// What the progress file proves.
     pub progress: Progress,
-    /// The application's state has to be copied from another member first, until [`StateArrived`](super::Event::StateArrived).
+    /// The application's state has to be copied from another member first. This holds until the event
+    /// [`StateArrived`](super::Event::StateArrived).
     pub lacks_state: bool,
 }
 
@@ -34,7 +35,8 @@ pub struct Recovered {
     pub accepted: Vote,
     /// The highest ballot that was promised or accepted.
     pub promised: Ballot,
-    /// The last executed decree. Invariant: `executed + 1 == accepted.decree()`, or both are 0 [PROTO-25].
+    /// The last executed decree. Invariant, unless the votes are linked: `executed + 1 == accepted.decree()`, or both
+    /// are 0 [PROTO-25].
     pub executed: Decree,
     /// The configuration that belongs to the executed state.
     pub state_configuration: Configuration,

@@ -15,11 +15,11 @@ pub enum Report {
     MajorityLost(Duration),
     /// The log of the primary has not become durable for this long, and the primary steps down.
     LogHangs(Duration),
-    /// The primary has got no waiting vote chosen for this long, and lets the others elect a successor.
+    /// Votes have waited for this long and none was chosen, so the primary lets the others elect a successor.
     VotesStall(Duration),
-    /// The execution of the primary has stood still for this long, and it lets the others elect a successor.
+    /// The primary's execution has made no progress for this long, so the primary lets the others elect a successor.
     ExecutionStalls(Duration),
-    /// The same, because the application saves a checkpoint without a snapshot.
+    /// Like `ExecutionStalls`, but the cause is that the application saves a checkpoint without a snapshot.
     SaveStalls(Duration),
     /// The primary slows its writes, because no secondary could take over soon.
     NoSuccessorNear,
@@ -38,7 +38,7 @@ pub enum Report {
     BadDecision(MemberId),
     /// RelinquishPrimary was ignored: no other member can take over [HARD-564].
     NoSuccessor,
-    /// The log that this member needs has outgrown what is kept for it.
+    /// The log that this lagging member needs has grown beyond what this replica keeps for it.
     CannotGain(MemberId),
     /// This replica has learned nothing after its checkpoint, and needs a newer one.
     CopiesAgain,
@@ -83,7 +83,7 @@ impl Report {
         }
     }
 
-    /// Its text for the operator, and the peer that caused it.
+    /// The text of this report for the operator, and the peer that caused the report.
     #[must_use]
     pub const fn text(&self) -> (&'static str, Option<MemberId>) {
         match self {

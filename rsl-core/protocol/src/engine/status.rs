@@ -188,14 +188,16 @@ impl Engine {
         }
     }
 
-    /// The message for the learn port of each member that a change adds. Its answer is an [`Event`](super::Event).
+    /// The message that the driver sends to the learn port of each member that a change adds. The answer comes back as
+    /// an [`Event`](super::Event).
     #[must_use]
     pub const fn question_for_newcomers(version: ProtocolVersion) -> Message {
         Message::inquiry(version, 0)
     }
 
-    /// The messages for the learn ports of the members that have answered that question from a new directory. Each lets its receiver
-    /// vote in the next configuration, whatever fails meanwhile. `None` until a vote is chosen that was proposed after the answers.
+    /// The introductions: messages for the learn ports of the members that have answered `question_for_newcomers` from
+    /// a new directory. Each message lets its receiver vote in the next configuration, whatever fails meanwhile. `None`
+    /// until a vote that was proposed after the answers is chosen.
     #[must_use]
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         self.admission.introductions(&self.cx)

@@ -1,4 +1,5 @@
-//! A secondary's subscription to its primary. A legacy primary, or one of an earlier release, does not answer the request for it.
+//! A secondary's subscription to its primary. A legacy primary, or a primary of an earlier release, does not answer
+//! `Subscribe`.
 //!
 //! A subscriber gets [heartbeats](super::heartbeats) that need no disk, hears at once what is chosen, takes turns with the others to save
 //! checkpoints, and can [forward](super::forwarding) requests.
@@ -12,18 +13,18 @@ use super::forwarding::Forwarder;
 use crate::types::Instant;
 use crate::wire::{Heartbeat, Named};
 
-/// The pause after the first request for a subscription. Each further one is twice as long.
+/// The pause after the first request for a subscription. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// A primary that leaves so many requests without an answer is taken for one that does not know them.
+/// After this many unanswered requests, the secondary assumes that its primary does not support subscriptions.
 const ATTEMPTS: u32 = 7;
 
-/// What a secondary knows of one term.
+/// A secondary's subscription in one term.
 #[derive(Debug, Default)]
 pub(super) struct Subscription {
     term: Term,
     /// The newest heartbeat, and when it came.
     heartbeat: Option<(Heartbeat, Instant)>,
-    /// The requests since then, and when the next one may leave.
+    /// How many requests were sent since the last heartbeat. `asks_at` is when the next request may leave.
     attempts: u32,
     asks_at: Instant,
     /// The connection to the primary has closed since the last heartbeat.
@@ -64,18 +65,18 @@ impl Subscription {
         self.asks_at = cx.now;
     }
 
-    /// How long a secondary waits for a sign of its primary.
+    /// How long a secondary waits to hear from its primary before it starts a status round.
     pub(super) fn silence(&self, cx: &Context) -> Duration {
         match self.last_heartbeat(cx) {
             _ if !cx.settings.fast_failover => cx.election_delay,
             Some(_) if self.is_closed => cx.stagger(cx.promised.member),
             Some(_) => cx.election_delay,
-            // A primary without heartbeats has only its empty votes.
+            // A primary that sends no heartbeats shows that it lives only by its empty votes.
             None => cx.election_delay.max(3 * cx.settings.heartbeat_interval),
         }
     }
 
-    /// Whether the primary has been asked in vain, and is still heard.
+    /// Whether this secondary still follows a primary that has answered none of its requests for a subscription.
     pub(super) fn primary_gives_no_heartbeats(&self, cx: &Context) -> bool {
         let Subscription { term, heartbeat, attempts, .. } = *self;
         term == cx.term() && heartbeat.is_none() && attempts >= ATTEMPTS && cx.role == Role::Secondary

@@ -16,12 +16,13 @@ pub(super) struct Deferred {
     messages: Vec<(Origin, Named)>,
 }
 
-/// An emptied list for the next turn. That saves an allocation, unless a burst has made the list too long to keep.
+/// Keeps an emptied list for the next turn, which saves an allocation. A list that a burst has made large is dropped
+/// instead.
 fn kept<T>(list: Vec<T>) -> Vec<T> {
     if list.capacity() <= 16 { list } else { Vec::new() }
 }
 
-/// The first of these times. Every turn needs it, and plain numbers are compared without branches.
+/// The earliest of these times. Every turn calls this, so it compares plain numbers, which needs no branches.
 #[inline]
 fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
     let first = times.iter().fold(u64::MAX, |first, at| first.min(at.map_or(u64::MAX, |at| at.0)));
@@ -188,7 +189,8 @@ impl Engine {
         }
     }
 
-    /// Sends on the next connection what this member has not answered. It learns the votes before the newest one.
+    /// The connection to `member` has ended. Sends again, on the next connection, whatever the member has not answered.
+    /// Of the votes in flight only the newest is resent, and the member fetches the earlier ones.
     fn send_again(&mut self, member: MemberId) {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
         peer.moved_at = None;
@@ -250,7 +252,8 @@ impl Engine {
                 self.bootstrap.on_call(&self.cx, &mut self.out, members, timeout, token)
             }
             Command::AttemptPromotion => {
-                // Without the primary's help, a lease never ends, and under load somebody is always ahead.
+                // The replica asks the primary for a handover too. Without the primary's help a lease never ends, and
+                // under load some member is always ahead of this replica.
                 if self.subscription.last_heartbeat(&self.cx).is_some() {
                     self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
                 }
@@ -371,7 +374,7 @@ impl Engine {
         earliest(timers)
     }
 
-    /// This turn left work for another turn, which has to follow at once.
+    /// Whether the last turn has left work for another turn, which has to follow at once.
     fn has_work(&self) -> bool {
         let accepts = !self.has_log_backlog();
         let demotion = self.cx.role != Role::Primary

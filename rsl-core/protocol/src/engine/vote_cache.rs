@@ -6,7 +6,7 @@ use super::input::Origin;
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// The most votes for which an empty cache keeps room.
+/// The largest capacity, in votes, that an empty cache keeps.
 const KEPT_ROOM: usize = 16;
 
 /// A vote, with the connection and time of its arrival.
@@ -19,8 +19,8 @@ pub(super) struct CachedVote {
     pub(super) was_kept: bool,
 }
 
-/// The votes in the order of arrival. An Initializing replica keeps them; otherwise every turn handles them all
-/// [PROTO-51].
+/// The votes in the order of arrival. They wait while the replica is Initializing or its log has a backlog. Otherwise
+/// every turn handles them all [PROTO-51].
 #[derive(Debug)]
 pub(super) struct VoteCache {
     votes: VecDeque<CachedVote>,
@@ -86,7 +86,7 @@ impl VoteCache {
         self.votes = votes;
     }
 
-    /// Takes back the room of the votes that were handled, unless it has grown large. That saves an allocation for each vote.
+    /// Reuses the memory of the handled votes, unless it has grown large. That saves an allocation for each vote.
     pub(super) fn reuse(&mut self, emptied: VecDeque<CachedVote>) {
         if self.votes.is_empty() && emptied.is_empty() && emptied.capacity() <= KEPT_ROOM {
             self.votes = emptied;

@@ -10,8 +10,8 @@
 //! - The log of a candidate must not be older than that of the acceptor: first the ballot of the last vote counts, then
 //!   its decree.
 //!
-//! The first vote of a configuration that begins this is proposed by the old rules ([`Link::Activation`]). Which rules hold
-//! for a replica follows from its newest vote alone.
+//! A configuration switches to linked votes with one vote that is still proposed by the old rules
+//! ([`Link::Activation`]). A replica's newest vote alone determines which rules hold for that replica.
 
 use std::collections::VecDeque;
 
@@ -19,12 +19,13 @@ use super::context::Context;
 use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::{Link, Vote};
 
-/// How many votes a primary may have in flight, once that has begun.
+/// How many votes a primary may have in flight, once the set uses linked votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// The most votes without a majority.
     pub votes: usize,
-    /// No further vote follows while those after the first one have this length, in bytes.
+    /// The primary proposes no further vote while the votes in flight, without the oldest, have at least this many
+    /// bytes.
     pub bytes: u64,
 }
 
@@ -41,9 +42,9 @@ impl Default for Window {
 /// The part of the log between the last passed decree and the newest vote.
 #[derive(Debug, Default)]
 pub(super) struct LogWindow {
-    /// This replica begins to have several votes in flight when it is primary.
+    /// Whether this replica, as primary, may switch the set to linked votes.
     begins: bool,
-    /// The newest vote of a primary that says that it is chosen. This replica may get the vote later.
+    /// The newest vote that its primary has reported as chosen. This replica may receive the vote itself later.
     chosen: Option<Position>,
     /// The accepted votes that have not passed, except the newest. Empty by the rules of versions 1 to 6.
     unpassed: VecDeque<Vote>,
@@ -65,22 +66,24 @@ impl Newest {
         Newest { position: vote.position(), is_linked: vote.is_linked() }
     }
 
-    /// Whether the linked vote at this position is an earlier one of the same primary. The log then has it, or its value
-    /// under another ballot. Only a higher ballot replaces votes [V7-12].
+    /// Whether the linked vote at `vote` is an earlier vote of the same primary. The log then holds that vote, or its
+    /// value under another ballot, because only a higher ballot replaces votes [V7-12].
     pub(super) fn includes(&self, vote: Position) -> bool {
         vote.ballot == self.position.ballot && vote.decree < self.position.decree
     }
 
-    /// Whether this vote makes up for one that a damaged log has held.
+    /// Whether this newest vote makes up for the vote at `missing`, which a damaged log has lost.
     pub(super) fn covers(&self, missing: Position) -> bool {
         let own = self.position;
-        // A later vote with a link may be older than the missing one.
+        // A linked vote for a later decree may still have a lower ballot than the missing vote, so its ballot has to be
+        // compared too.
         let is_newer = own.ballot >= missing.ballot;
         (own.decree > missing.decree && (is_newer || !self.is_linked))
             || (own.decree == missing.decree && is_newer)
     }
 
-    /// Whether a replica with this newest vote must not lead one with `other` [V7-16].
+    /// Whether a replica with this newest vote is behind a replica whose newest vote is `other`, and so must not lead
+    /// it [V7-16].
     pub(super) fn is_behind(&self, other: &Newest) -> bool {
         let (own, other_position) = (&self.position, &other.position);
         if self.is_linked && other.is_linked {
@@ -125,7 +128,8 @@ impl LogWindow {
     pub(super) fn is_ahead(&self, cx: &Context, other: &Newest) -> bool {
         let own = cx.newest();
         if own.is_linked || other.is_linked {
-            // A re-proposal of the last passed decree counts: without it, its acceptors would never promise to this replica.
+            // A member with a re-proposal of the last passed decree is ahead too. Until this replica has that
+            // re-proposal, the members that accepted it would never promise this replica's ballot.
             let first = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
             other.position.decree >= first && own.is_behind(other)
         } else {
@@ -166,8 +170,8 @@ impl LogWindow {
         }
     }
 
-    /// Whether the log of this replica, up to the vote before `vote`, is that of the proposer. What has passed is the same
-    /// everywhere.
+    /// Whether this replica's log equals the proposer's log up to the decree before `vote`. Passed decrees are the same
+    /// at all members.
     pub(super) fn log_matches(&self, cx: &Context, vote: &Vote) -> bool {
         let before = vote.decree().previous();
         before <= cx.passed || self.vote_at(cx, before).is_some_and(|before| vote.is_linked_to(before))
@@ -177,13 +181,14 @@ impl LogWindow {
         self.last_passed = vote.is_linked().then(|| vote.clone());
     }
 
-    /// Whether `vote` is known to have the decree and the value that have passed last.
+    /// Whether `vote` is known to have the same decree and value as the vote that passed last.
     pub(super) fn repeats_passed(&self, vote: &Vote) -> bool {
         self.last_passed.as_ref().is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
     }
 
-    /// The ballot under which the log holds the last passed decree, if that is a re-proposal from after it had passed. No record
-    /// says that it has, so a replay would refuse a vote with a lower ballot after it [V7-21].
+    /// The ballot of the last passed decree in the log, if the log holds a re-proposal from after that decree had
+    /// passed. No record says that the decree had passed, so a replay would refuse a following vote with a lower
+    /// ballot [V7-21].
     pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
         self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
@@ -210,12 +215,14 @@ impl LogWindow {
         self.unpassed.pop_front_if(|vote| vote.decree() < decree)
     }
 
-    /// A primary passes the vote of `decree` itself, together with its requests.
+    /// Removes the vote of `decree` from the window, because the primary passes that vote itself, with the tokens of
+    /// its requests.
     pub(super) fn take_unpassed(&mut self, decree: Decree) {
         self.unpassed.pop_front_if(|vote| vote.decree() == decree);
     }
 
-    /// What the next vote of this primary says about the newest one.
+    /// The link for this primary's next vote, which names the newest vote. `None` while the set does not use linked
+    /// votes.
     pub(super) fn next_link(&self, cx: &Context) -> Option<Link> {
         if cx.accepted.link().is_some() {
             return Some(Link::to(&cx.accepted));
@@ -223,8 +230,8 @@ impl LogWindow {
         (self.begins && cx.version.has_payload()).then_some(Link::Activation)
     }
 
-    /// The owner of this ballot says that its vote is chosen. Only the owner counts: a replica that has learned an old vote may hold it
-    /// under another ballot than its own [XFER-16].
+    /// Notes that the owner of the ballot in `chosen` has reported that vote as chosen. Only the owner's report counts,
+    /// because a replica that has learned an old vote may hold it under another ballot than the original one [XFER-16].
     pub(super) fn hear_chosen(&mut self, chosen: Position) {
         if self.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree) {
             self.set_chosen(chosen);
@@ -235,12 +242,13 @@ impl LogWindow {
         self.chosen = Some(chosen);
     }
 
-    /// The last vote that the owner of `ballot` has said to be chosen.
+    /// The last vote that the owner of `ballot` has reported as chosen.
     pub(super) fn chosen_under(&self, ballot: Ballot) -> Option<Position> {
         self.chosen.filter(|chosen| chosen.ballot == ballot)
     }
 
-    /// The first decree that this replica needs from the log of another one. Its linked votes may have to be replaced.
+    /// The first decree that this replica needs from another member's log. With linked votes that includes its own
+    /// unpassed decrees, which may have to be replaced.
     pub(super) fn learns_from(&self, cx: &Context) -> Decree {
         let newest = cx.accepted.decree();
         let first = if self.repeated_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };

@@ -7,18 +7,19 @@ use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named};
 
-/// A batch of this length is confirmed at once, because its vote may have to wait, and its sender would send it again.
+/// A batch of at least this many bytes is confirmed at once. Its vote may have to wait, and the sender would otherwise
+/// resend it.
 const LONG_BATCH: u64 = 64 << 10;
 
-/// The number of the last batch that this primary has taken from each run of a member. No run is forgotten within a term, because a
-/// late copy of its first batch would be taken again.
+/// The number of the last batch that this primary has taken from each run of a member. No run is forgotten within a
+/// term, because the primary would then take a late copy of that run's first batch again.
 #[derive(Debug, Default)]
 pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Run {
     last: u64,
-    /// Bit i: the batch `last - i` was refused. The sender asks again if that answer is lost.
+    /// Bit i is set if the batch `last - i` was refused. The sender resends the batch if the refusal is lost.
     refused: u64,
 }
 
@@ -36,7 +37,8 @@ impl Proposer {
         self.leads(cx) && !self.draining
     }
 
-    /// For each run of a member, a batch after which none is proposed so far.
+    /// For each run of `member`, the last batch that this primary may have proposed. It has proposed no later batch of
+    /// that run.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
         let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
             let queued = self.queue.shares().find(|share| (share.member, share.id.run) == (member, run));
@@ -45,7 +47,7 @@ impl Proposer {
         self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
     }
 
-    /// Whether this term can tell the batches of that run from those of the member's other runs.
+    /// Whether the primary knows this run of `member` already, or has room to remember one more run in this term.
     pub(in crate::engine) fn has_room_for_run(&self, cx: &Context, member: MemberId, run: u64) -> bool {
         let Taken(taken) = &self.taken;
         taken.contains_key(&(member, run))
@@ -74,7 +76,7 @@ impl Proposer {
         let envelope = envelope_len(cx.version, &self.cookie);
         let len: u64 = requests.iter().map(|request| 4 + request.len() as u64).sum();
         let queued = self.queue.len();
-        // Its own are counted where they are admitted.
+        // The primary's own requests are limited where they are admitted, and not here.
         let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
         let is_refused = is_full || envelope + len > cx.vote_limit;
         self.taken.0.insert(key, Run { last: id.number, refused: refused << 1 | u64::from(is_refused) });

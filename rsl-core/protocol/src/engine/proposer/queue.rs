@@ -17,7 +17,7 @@ use crate::wire::BatchId;
 #[derive(Debug, Default)]
 pub(super) struct QueuedVote {
     pub(super) requests: Vec<Bytes>,
-    /// The forwarded ones among them.
+    /// The forwarded batches among the requests.
     pub(super) shares: Vec<Share>,
     /// The calls of the application that wait for it.
     pub(super) proposal: Proposal,
@@ -45,7 +45,8 @@ impl Queue {
         self.0.front().is_none_or(|next| !next.relinquish && next.members.is_none())
     }
 
-    /// Forwarded requests belong to their term. A sole voter's queue outlives a change of the members.
+    /// Drops the forwarded requests, which are valid only in their term. Other requests stay, because a sole voter's
+    /// queue outlives a change of the members.
     pub(super) fn drop_forwarded(&mut self) {
         self.0.retain_mut(|vote| {
             if mem::take(&mut vote.shares).is_empty() {

@@ -4,8 +4,9 @@
 //! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
 //! `admission/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
 //!
-//! What it learns must not pass for its own history after a restart, nor may a legacy program vote there. So the driver marks the
-//! directory at its first start (`promise.dat`), and the replica votes only after the mark is gone.
+//! After a restart, the votes that the replica has learned must not be mistaken for its own history. A legacy program
+//! must not vote with the directory either. So the driver marks the directory at its first start (`promise.dat`), and
+//! the replica votes only after the mark is gone.
 
 mod newcomers;
 mod progress;
@@ -36,7 +37,7 @@ pub use wait::Wait;
 /// A wait is reported after this time, and again after each interval.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// For so many election delays after its start, a sole voter waits for the answers of its non-voting members.
+/// For this many election delays after its start, a sole voter waits for the answers of its non-voting members.
 const NON_VOTER_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry of this run.
@@ -49,57 +50,61 @@ struct Answer {
     version: ProtocolVersion,
     /// `None`: the member is sound.
     doubt: Option<Doubt>,
-    /// How long this replica had waited when the member has last answered.
+    /// The value of `Loss::waited` when the member last answered.
     heard_at: Duration,
 }
 
-/// When an operator has vouched. The others may have got further since their earlier answers, so they are asked again.
+/// The values of `Loss::waited` and `Loss::asked` when an operator vouched. The other members may have advanced since
+/// their earlier answers, so they are asked again.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
     waited: Duration,
     asked: u64,
 }
 
-/// A directory that may have lost something, and what it has found out.
+/// The state of a directory that may have lost promises or votes, and the evidence that it has gathered.
 #[derive(Debug)]
 struct Loss {
-    /// What its files prove.
+    /// What the directory's own files prove that it has held.
     proved: Progress,
     /// The first configuration that began after the loss, if a primary has said so.
     known_from: Option<u32>,
     vouched: Option<Vouched>,
     founding: Founding,
-    /// The highest configuration that this directory has heard of. The mark keeps it.
+    /// The highest configuration that this directory has heard of. The mark in `promise.dat` stores it.
     heard_of: u32,
     /// The configuration that the answers are about.
     configuration: u32,
-    /// How long this replica has listened in it, and when it last did.
+    /// How long this replica has listened for other replicas in that configuration, and when that time was last
+    /// updated.
     listened: Duration,
     listened_at: Option<Instant>,
-    /// For how long it has asked the others. It asks nobody during a transfer, so their silence means nothing then.
+    /// How long this replica has been asking the other members. Transfers do not count: the replica asks nobody during
+    /// a transfer, so silence means nothing then.
     waited: Duration,
     answers: BTreeMap<MemberId, Answer>,
-    /// The newest vote of a primary, under its own ballot, in its first answer.
+    /// The newest vote in the first answer of a primary, if that vote has the primary's own ballot.
     primary: Option<Position>,
-    /// How long this replica had waited then.
+    /// The value of `waited` when that answer arrived.
     primary_at: Duration,
     /// The number of the last inquiry.
     asked: u64,
     /// Sound members count only with an answer to this inquiry or a later one.
     valid_from: u64,
-    /// When each replica last sent a message. Non-members that find no place share the empty id, so that each call counts.
+    /// When each replica last sent a message. Non-members beyond the table's limit share the empty id, so that no
+    /// message is missed.
     callers: BTreeMap<MemberId, Instant>,
-    /// The last Prepare in this configuration. Its candidate would repeat it only after seconds.
+    /// The last Prepare in this configuration. It is kept because its candidate would resend it only after seconds.
     prepare: Option<(Origin, Prepare)>,
-    /// Nothing is missing any more. The loss ends when this append is durable.
+    /// Set once nothing is missing any more. The directory may vote when this append is durable.
     ends_at: Option<AppendSeq>,
-    /// When to tell the operator what this replica waits for, and what it was told last.
+    /// When to tell the operator what this replica waits for. `reported` is what the operator was told last.
     report_at: Instant,
     reported: Option<Wait>,
 }
 
 impl Loss {
-    /// The loss that a restart has found. Takes its mark out of `disk.relearn`.
+    /// The loss that a restart has found, if any. Takes the mark of that loss out of `disk.relearn`.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set has a checkpoint 0, which contains only the members.
@@ -110,7 +115,7 @@ impl Loss {
         (is_empty || mark.is_some()).then(|| Loss::new(mark, disk.voting_configuration.number, run, now))
     }
 
-    /// Its inquiries count from `asked`.
+    /// A new loss. The numbers of its inquiries count from `asked`.
     fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
         Loss {
             proved: Progress::default(),
@@ -145,13 +150,14 @@ pub(in crate::engine) struct Admission {
     /// The directory may have lost any promise or vote, so this replica does not vote yet.
     loss: Option<Loss>,
     newcomers: Newcomers,
-    /// What the progress file was told last.
+    /// What was last written to the progress file.
     noted: Noted,
-    /// Its last admission was that of a founder.
+    /// Whether the directory last got its right to vote as a founder.
     has_founded: bool,
-    /// When the directory has started as a sound one, until it participates. No member has confirmed that it is not an old copy.
+    /// When the directory started as a sound one; `None` once the replica participates. Until then, no member has
+    /// confirmed that the directory is not an old copy.
     unconfirmed_since: Option<Instant>,
-    /// The non-voting members whose last answer in that time has shown more than this log has.
+    /// The non-voting members whose last answer, while this directory is unconfirmed, showed that they are ahead.
     ahead: BTreeSet<MemberId>,
 }
 
@@ -174,13 +180,15 @@ impl Admission {
         self.loss.is_some() || self.relearn.is_some()
     }
 
-    /// Whether a sole voter still asks its non-voting members before it leads. Only they can know that its directory is old [V7-46].
+    /// Whether a sole voter still asks its non-voting members before it leads. Only they can know that the voter's
+    /// directory is an old copy [V7-46].
     pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
         let is_recent = |since| cx.now.since(since) < NON_VOTER_DELAYS * cx.settings.election_delay;
         (cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)) || self.trails_non_voter(cx)
     }
 
-    /// Whether a sole voter has been told of entries that it still lacks. They may be acknowledged ones, so no time ends this wait.
+    /// Whether a non-voting member has reported entries that this sole voter still lacks. Those entries may have been
+    /// acknowledged to clients, so this wait has no timeout.
     pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
         cx.decides_alone()
             && self.unconfirmed_since.is_some()
@@ -195,7 +203,7 @@ impl Admission {
         }
     }
 
-    /// The replica has got past its first status rounds.
+    /// The replica has finished its first status rounds, and participates.
     pub(in crate::engine) const fn on_taking_part(&mut self) {
         self.unconfirmed_since = None;
     }
@@ -220,14 +228,16 @@ impl Admission {
         missing.fold(proved.chosen, Decree::max)
     }
 
-    /// Another member shows that the directory has lost something, and that it has held the decree `held`.
+    /// Puts the directory in doubt, because another member has shown that it has lost data and once held the decree
+    /// `held`.
     pub(in crate::engine) fn begin_loss(&mut self, cx: &Context, held: Decree) {
         self.unconfirmed_since = None;
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
-        // The loss is older than this run, so the answers to earlier inquiries would count too.
+        // The loss happened before this run, so the answers to all inquiries of this run are valid.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
-        // What the files prove about the size of the loss is void, and so is an admission that rests on it.
+        // The loss is larger than the files have shown. So their bound on the loss is void, and so is an admission
+        // based on that bound.
         (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
@@ -252,14 +262,15 @@ impl Admission {
         }
     }
 
-    /// The directory has joined another set, so what its files have proved of the last one is void [V7-55].
+    /// The directory has joined another set, so whatever its files proved about the previous set is void [V7-55].
     pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
         }
     }
 
-    /// Asks members what they hold. It tells nothing about this replica, so it does not wait for the log.
+    /// Asks members which votes and promises they hold. The inquiry says nothing about this replica, so it does not
+    /// wait for the log.
     pub(in crate::engine) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
         let Some(loss) = &mut self.loss else { return };
         loss.asked += 1;
@@ -314,8 +325,8 @@ impl Admission {
         loss.answers.insert(header.member, answer);
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
         if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
-            // That member may have been a primary which counted an acknowledgement that this one has forgotten. Only
-            // answers from after its loss are sure to show what it has got chosen.
+            // That member may have been a primary that counted an acknowledgement which this replica has forgotten.
+            // Only answers from after that member's loss are sure to show all that it got chosen.
             loss.valid_from = loss.asked + 1;
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
@@ -325,7 +336,8 @@ impl Admission {
         }
     }
 
-    /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.
+    /// Handles a member's status query. The query shows that the member is running, so this replica sends its inquiry
+    /// at once instead of waiting for the next round.
     pub(in crate::engine) fn note_query(
         &mut self,
         cx: &Context,
@@ -352,7 +364,7 @@ impl Admission {
         }
     }
 
-    /// The answers so far are about another configuration.
+    /// Forgets the answers so far, if the configuration has changed.
     pub(in crate::engine) fn forget_answers(&mut self, cx: &Context) {
         let number = cx.configuration.number;
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
@@ -374,7 +386,8 @@ impl Admission {
         }
     }
 
-    /// Returns the evidence when it first shows that nothing is missing. Until then it tells the operator why not.
+    /// Returns the kind of evidence, the first time that it shows that nothing is missing. Until then, tells the
+    /// operator what the replica waits for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,
@@ -406,7 +419,8 @@ impl Admission {
         self.loss.as_ref()?.listens_at()
     }
 
-    /// A promise of the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
+    /// A Prepare for the highest ballot in the answers, which this replica has to promise again. A candidate may still
+    /// be counting a promise that this member has forgotten.
     pub(in crate::engine) fn promise_to_restore(
         &self,
         cx: &Context,
@@ -428,14 +442,15 @@ impl Admission {
         Some(Prepare { header, cookie: PrimaryCookie::new() })
     }
 
-    /// Nothing is missing once the present end of the log is durable.
+    /// Lets the directory vote as soon as the present end of the log is durable.
     pub(in crate::engine) const fn admit_when_durable(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             loss.ends_at = Some(cx.log.last());
         }
     }
 
-    /// Ends the loss if all that makes up for it is durable. Returns the Prepare that has waited for that, if any.
+    /// Lets the directory vote if the records that make up for the loss are durable. Returns the Prepare that was kept
+    /// meanwhile, if any.
     pub(in crate::engine) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| cx.log.is_durable(seq)));
         ended?.prepare

@@ -28,8 +28,8 @@
 //! | new | Nobody has a history. A bare majority may say so only if no absent founder is known to have run. |
 //! | vouched | An operator says so. |
 //!
-//! No member judges itself by the number of strangers. A sole voter has no receiver that must check it, so it asks its non-voting members
-//! before it leads.
+//! No member concludes from the number of strangers that it is in the wrong set itself. A sole voter has no other voter
+//! that would check it, so it asks its non-voting members before it leads.
 //!
 //! # What a directory remembers
 //!

@@ -1,9 +1,10 @@
-//! Members that a change adds. They cannot have voted in a configuration that begins after their process has, so they need not ask
-//! anybody whether they may [HARD-395].
+//! Members that a change adds. Such a member cannot have voted in a configuration that begins after its process has
+//! started, so it may vote there without asking anybody [HARD-395].
 //!
-//! The primary hears from their processes, gets a vote chosen, and tells them before it proposes the change. The vote proves that the
-//! next configuration has not begun. The receivers keep that in their directories, so it outlives every process. For members of
-//! earlier releases, the invitations of the primary say the same after the change.
+//! The primary gets an answer from each new process, gets a vote chosen, and then sends the introductions, all before
+//! it proposes the change. The chosen vote proves that the next configuration has not begun. Each receiver stores its
+//! introduction in its directory, so that it survives a restart. Members of earlier releases learn the same from the
+//! primary's invitations after the change.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -18,7 +19,8 @@ use crate::wire::{Header, InquiryResponse, Message, Named};
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     run: u64,
-    /// The newest decree here at that time, and the term if this replica had got a vote chosen in it.
+    /// This replica's newest decree when the answer arrived. `term` is its term, if it had got a vote chosen as primary
+    /// by then.
     newest: Decree,
     term: Option<Term>,
 }
@@ -26,14 +28,15 @@ struct Heard {
 /// The runs of the added members that this replica knows.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
-    /// For the next change.
+    /// The answers of the members that the next change adds.
     heard: BTreeMap<MemberId, Heard>,
     /// The runs that began before the present configuration.
     known: BTreeMap<MemberId, u64>,
 }
 
 impl Admission {
-    /// Takes the answer of a member of the set of the next [`ChangeConfiguration`](crate::engine::Command::ChangeConfiguration).
+    /// Takes the answer of a member that the next [`ChangeConfiguration`](crate::engine::Command::ChangeConfiguration)
+    /// lists.
     pub(in crate::engine) fn on_newcomer(
         &mut self,
         cx: &Context,
@@ -54,7 +57,7 @@ impl Admission {
             .filter(|(_, heard)| cx.role == Role::Primary && heard.term == Some(cx.term()))
     }
 
-    /// Whether the primary has proposed nothing since an answer.
+    /// Whether the primary has to propose a vote, because it has proposed none since a new member answered.
     pub(in crate::engine) fn needs_vote(&self, cx: &Context) -> bool {
         self.heard_in_this_term(cx).any(|(_, heard)| heard.newest == cx.accepted.decree())
     }
@@ -78,8 +81,9 @@ impl Admission {
         }
     }
 
-    /// The configuration changes by the vote of `decree`. `is_own`: this replica was the first to propose it. A
-    /// change that it has only repeated or learned may have been chosen before the answers.
+    /// The vote of `decree` changes the configuration. Keeps the runs that answered before that vote, for the
+    /// invitations. `is_own`: this replica was the first to propose the change. A change that it has only repeated or
+    /// learned may have been chosen before the answers.
     pub(in crate::engine) fn introduce_newcomers(&mut self, decree: Decree, is_own: bool) {
         let heard = mem::take(&mut self.newcomers.heard).into_iter();
         let before = heard.filter(|(_, heard)| is_own && heard.newest < decree);

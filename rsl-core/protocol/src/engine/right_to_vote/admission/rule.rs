@@ -16,9 +16,10 @@ use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
-/// How long a replica listens before it acts on the silence of others. The members of a set call an absent one more often.
+/// How long a replica listens before it acts on the silence of the others. The members of a set contact an absent
+/// member more often than that.
 const LISTENING: Duration = Duration::from_millis(500);
-/// The most that one turn counts for. A process that was frozen has not listened meanwhile.
+/// The most listening time that one turn adds. A process that was frozen has not listened meanwhile.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
 
 /// What the statements of the listed members, and the directory's own past, mean for founding a set [V7-54].
@@ -28,14 +29,14 @@ pub enum Founding {
     /// Nobody has stated a history.
     #[default]
     Open,
-    /// Nobody states one now, but a member once did, or a silent founder is known to have been started. So silence must not count as
-    /// consent.
+    /// No member states a history now, but one did earlier, or a silent founder is known to have been started. So all
+    /// founders have to answer: silence must not count as consent.
     ByAll,
     /// Nobody states a history, and this member's directory was made the beginning of a new set.
     From(MemberId),
     /// A member has accepted log entries in this configuration.
     Over,
-    /// A member has another list.
+    /// A member has another list of members.
     ListsDiffer,
 }
 
@@ -61,13 +62,15 @@ impl Loss {
         }
     }
 
-    /// Whether a member is given up that has last answered when this replica had waited for so long.
+    /// Whether a member has been silent for so long that this replica stops waiting for it. `heard_at` is the value of
+    /// `waited` at the member's last answer.
     fn is_gone(&self, cx: &Context, heard_at: Duration) -> bool {
         self.waited.saturating_sub(heard_at)
             >= cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval)
     }
 
-    /// Takes the answer of a member: with its newest vote if it leads. The first of a term counts, so that the goal does not move.
+    /// Notes the answer of a member. `newest` is its newest vote, if the member is primary. Only the first answer of a
+    /// term counts, so that the decree that this replica has to reach stays fixed.
     pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
         match (self.primary, newest) {
             (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
@@ -77,19 +80,21 @@ impl Loss {
         }
     }
 
-    /// The primary that has answered has got a decree chosen that is beyond every vote and every Prepare from before the loss. An
-    /// earlier primary may have proposed the decree after its newest vote, so it is the second one after that.
+    /// Whether the primary that has answered has since got a decree chosen that is beyond every vote and Prepare from
+    /// before the loss. That takes two decrees after the vote in its answer, because an earlier primary may have
+    /// proposed the first of them.
     fn is_served(&self, cx: &Context) -> bool {
         self.primary
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
-    /// A primary has answered lately, so that will be the case soon. It takes longer if the primary has no majority.
+    /// Whether a primary has answered lately, so that `is_served` will probably hold soon. That takes longer if the
+    /// primary has no majority.
     fn will_be_served(&self, cx: &Context) -> bool {
         self.primary.is_some() && !self.is_gone(cx, self.primary_at + 3 * cx.settings.heartbeat_interval)
     }
 
-    /// Says what the word of the operator costs, as far as this replica knows.
+    /// Logs which decrees may be lost because the operator has vouched, as far as this replica knows.
     pub(super) fn report_given_up(&self, cx: &Context, window: &LogWindow) {
         let held = cx.accepted.decree();
         if self.is_short(cx) {
@@ -112,7 +117,7 @@ impl Loss {
         }
     }
 
-    /// When the next turn is due for that.
+    /// When the next turn is due to count the listening time. `None` once the replica has listened for long enough.
     pub(super) fn listens_at(&self) -> Option<Instant> {
         let left = LISTENING.checked_sub(self.listened).filter(|left| !left.is_zero())?;
         Some(self.listened_at? + left.min(LISTENING_STEP))
@@ -122,23 +127,25 @@ impl Loss {
         self.answers.iter().filter(|(_, answer)| property(answer)).map(|(member, _)| *member).collect()
     }
 
-    /// The files of this directory prove more than it holds.
+    /// Whether the files of this directory prove that it once held more than it holds now.
     fn is_short(&self, cx: &Context) -> bool {
         cx.accepted.decree() < self.proved.chosen || cx.configuration.number < self.proved.configuration
     }
 
-    /// The files of this directory prove that it has been in use in this configuration, or beyond what it holds.
+    /// Whether the files of this directory prove that it has been in use in this configuration, or once held more than
+    /// it holds now.
     pub(super) fn has_history(&self, cx: &Context) -> bool {
         self.is_short(cx) || self.proved.is_damaged || cx.configuration.number <= self.proved.configuration
     }
 
-    /// The directory holds the newest vote of its damaged log again. It may only lack a promise.
+    /// Whether the directory again holds the newest vote of its damaged log. It can then lack only a promise.
     pub(super) fn holds_all(&self, cx: &Context) -> bool {
         !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
-    /// Nothing is known of a vote after the state that this directory begins with: that of a new configuration, or one which an
-    /// operator has prepared. A log that ends at a checkpoint may also be that of an idle member, which then states its history.
+    /// Whether no vote is known after the state that this directory begins with. That state is the start of a new
+    /// configuration, or a state that an operator has prepared. A log that ends at a checkpoint may also belong to an
+    /// idle member, but such a member states its history.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &Answer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
@@ -155,10 +162,12 @@ impl Loss {
         is_at_start && !may_have_served && !self.has_history(cx) && !self.answers.values().any(had_one)
     }
 
-    /// A majority of the founders has answered, of the voting ones and of all, and none of them knows of an election with one of
-    /// the others. A sole voter needs nobody to make a history, so any silent member may be its only witness.
+    /// Whether the founders that have answered are enough to begin the set. They must be a majority of the voters and
+    /// of all members, and none of them may have promised a ballot whose owner is silent or in doubt. A sole voter
+    /// needs every answer: it can make a history alone, so any silent member may be the only witness of that history.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        // The owner of a ballot has stood for election. Unless it is sound, it may have won and forgotten that.
+        // The owner of a ballot has been a candidate. Unless that owner is sound, it may have won and forgotten its
+        // victory.
         let is_sound =
             |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
@@ -172,7 +181,8 @@ impl Loss {
             && self.answers.values().all(|answer| is_harmless(answer.promised))
     }
 
-    /// Whether a replica that is no founder has called lately. In a later configuration, those who have left call too.
+    /// Whether a replica that is not a founder has sent a message lately. This counts only in the first configuration,
+    /// because in later ones former members send messages too.
     fn is_called_by_stranger(&self, cx: &Context, silence: Duration) -> bool {
         let is_recent = |at: Instant| cx.now.since(at) < 2 * silence;
         let is_stranger = |member: MemberId| !cx.configuration.members.contains(member);
@@ -229,7 +239,8 @@ impl Loss {
         let is_silent = |member: &MemberId| !self.answers.contains_key(member);
         let silent: Vec<MemberId> = cx.voters().filter(is_silent).collect();
         let has_all = silent.is_empty() && !self.answers.is_empty();
-        // With an operator's word, nobody waits for what only a member holds that is gone. Nobody does for a non-voting member.
+        // Once an operator has vouched, the replica does not wait for votes that only a vanished member holds. It never
+        // waits for a vanished non-voting member.
         let counts = |(member, answer): &(&MemberId, &Answer)| {
             (self.vouched.is_none() && cx.is_voter(**member)) || !self.is_gone(cx, answer.heard_at)
         };

@@ -8,30 +8,30 @@ use crate::types::{Decree, MemberId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wait {
-    /// It is no member of the configuration that it has reached.
+    /// The replica is not a member of the configuration that it has reached.
     Membership,
-    /// It learns from the others, or listens for them.
+    /// The replica learns from the other members, or listens for them.
     Learning,
     /// The set seems to be new, and too few founders have answered.
     Founders {
-        /// Those that have not.
+        /// The founders that have not answered.
         silent: Vec<MemberId>,
     },
-    /// It would found a set, but a member of an existing set calls it.
+    /// The replica would found a set, but a member of an existing set has contacted it.
     OtherSet,
-    /// A member in its list has another list.
+    /// A member in the replica's list has another list.
     OtherMembers,
-    /// No primary answers it, so it needs an answer from every other member.
+    /// No primary answers the replica, so it needs an answer from every other member.
     Answers {
-        /// Those that have not answered.
+        /// The members that have not answered.
         silent: Vec<MemberId>,
     },
-    /// A majority may have lost something, so the sound members need not have all that was chosen.
+    /// A majority may have lost data, so the sound members may lack votes that were chosen.
     SoundMembers {
         /// The other members that may have lost something.
         lost: Vec<MemberId>,
     },
-    /// Its files prove a decree that no member has delivered.
+    /// The replica's files prove that it held a decree that no member has delivered.
     History {
         /// That decree.
         decree: Decree,

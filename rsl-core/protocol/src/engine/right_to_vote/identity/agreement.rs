@@ -9,12 +9,13 @@
 //!    ballot.
 //! 4. When a majority has accepted, the identity is settled, and every other member adopts it.
 //!
-//! Within one configuration this is safe, because two majorities have a member in common. The primary proposes no request and no
-//! change until a majority has adopted the identity, so nothing is acknowledged in a history without one. A member without a proposal
-//! remembers one that it learns of, so that it can tell a new member.
+//! Within one configuration this is safe, because two majorities have a member in common. The primary proposes no
+//! request and no change until a majority has adopted the identity, so no request is acknowledged in a history without
+//! an identity. A member without a proposal remembers any proposal that it learns of, so that it can tell a new member.
 //!
-//! Legacy members accept nothing and count for no majority. Beside them requests do not wait. The proposer then waits for all members
-//! for a while, so that the identity survives a change of configuration.
+//! Legacy members accept no proposal and count for no majority. In a set with legacy members, requests do not wait for
+//! the identity. The proposer then waits for all members for a while, so that the identity survives a change of
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,10 +24,10 @@ use super::{Step, View};
 use crate::engine::Prng;
 use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal};
 
-/// The pause after the first question to the members. It doubles up to the longest.
+/// The pause after the first question to the members. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// Beside legacy members: how long the proposer waits for members that do not answer.
+/// How long the proposer waits for members that do not answer, in a set with legacy members.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a member announced in a status message.
@@ -69,7 +70,7 @@ pub(super) struct Agreement {
     claim: SetClaim,
     /// The other members of the configuration, with their last announcements.
     members: BTreeMap<MemberId, Option<SetClaim>>,
-    /// Those of them that have no vote, and those whose last status message had no announcement.
+    /// The members that do not vote. `legacy` has the members whose last status message had no announcement.
     non_voting: BTreeSet<MemberId>,
     legacy: BTreeSet<MemberId>,
     /// The identity was settled before this run, or a majority has adopted it.
@@ -211,7 +212,8 @@ impl Agreement {
         known.is_none().then_some(SetClaim { proposal: Some(heard_of), ..self.claim })
     }
 
-    /// Whether a reported settled identity is that of this set. One member alone could belong to another set.
+    /// Whether `set`, which `member` reports as settled, is the identity of this set. One member's word alone is not
+    /// enough, because that member could belong to another set.
     fn believes(&self, member: MemberId, set: SetId, promised: Ballot) -> bool {
         let accepted = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
         let claims = self.members.values().flatten();
@@ -240,7 +242,7 @@ impl Agreement {
     pub(super) fn turn(&mut self, now: Instant, view: View) -> Option<Step> {
         if !self.proposes(view) {
             self.round = None;
-            // A status query tells the proposer, before the proposer asks again.
+            // A status query carries the news to the proposer, sooner than the proposer would ask again.
             return std::mem::take(&mut self.has_news).then_some(Step::Ask);
         }
         if self.claim.settled.is_none() {

@@ -1,8 +1,8 @@
 //! Which replica set this replica belongs to, and which other replicas may send messages to its engine.
 //!
-//! This is a state machine beside the engine, also without clock, file and socket. The driver passes it every
-//! status message and invitation before the engine gets the message, and asks it about all other messages. The
-//! driver also attaches its announcement to every message that can carry one, and performs its steps.
+//! This is a state machine beside the engine, also without clock, file or socket. The driver passes it every status
+//! message and invitation before the engine gets them, and asks it whether to admit any other message. The driver also
+//! attaches this replica's announcement to every message that can carry one, and performs each `Step`.
 
 mod agreement;
 mod strangers;
@@ -28,9 +28,9 @@ const STORE_PAUSE: Duration = Duration::from_secs(1);
 /// What this state machine needs to know about the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
-    /// Its role.
+    /// The engine's role.
     pub role: Role,
-    /// Its highest promise.
+    /// The highest ballot that the engine has promised.
     pub promised: Ballot,
 }
 
@@ -53,9 +53,9 @@ pub enum Step {
 /// Whom a message comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sender {
-    /// Nothing says that it is another one than the member that it names.
+    /// Nothing suggests that the sender is anybody but the member that it names.
     Member,
-    /// A stranger that asks for a status. It gets an answer, so that it learns the reason [PROTO-48].
+    /// A stranger that asks for a status. It gets an answer, so that it learns why it is refused [PROTO-48].
     Asker,
     /// A stranger. The message is dropped.
     Stranger,
@@ -73,9 +73,10 @@ pub struct SetIdentity {
     configuration: u32,
     /// The ports on which the other members listen for packets.
     ports: BTreeMap<MemberId, u16>,
-    /// Their addresses in the configuration.
+    /// The IP addresses of the other members.
     addresses: BTreeMap<MemberId, Ipv4Addr>,
-    /// Nothing ties the directory to a set: it is empty, or has lost its identity. It takes none from one member alone.
+    /// Nothing ties the directory to a set: it is empty, or has lost its identity. Such a directory does not adopt an
+    /// identity on the word of one member alone.
     is_adrift: bool,
     /// The listed members may not have had the time to answer yet.
     is_asking_list: bool,
@@ -133,56 +134,60 @@ impl SetIdentity {
         self.agreement.is_awaited()
     }
 
-    /// Announces this standing from here on.
+    /// Announces `standing` from now on.
     pub const fn set_standing(&mut self, standing: Standing) {
         self.announcement.standing = Some(standing);
     }
 
-    /// States this from here on.
+    /// Announces `statement` from now on.
     pub const fn set_statement(&mut self, statement: Statement) {
         self.announcement.statement = Some(statement);
     }
 
-    /// States this after the statement from here on.
+    /// Announces `supplement`, after the statement, from now on.
     pub const fn set_supplement(&mut self, supplement: Supplement) {
         self.announcement.supplement = Some(supplement);
     }
 
-    /// Says whether the directory is empty or has lost its identity. It then waits for a [source](Self::is_source).
+    /// Sets whether the directory is *adrift*, which means that it is empty or has lost its identity. Such a directory
+    /// waits for a [source](Self::is_source).
     pub const fn set_adrift(&mut self, yes: bool) {
         self.is_adrift = yes;
     }
 
-    /// Says whether the listed members still get time to answer, before a replica that the list lacks may be a [source](Self::is_source).
+    /// Sets whether the listed members still get time to answer. Meanwhile, a replica outside the list can be a
+    /// [source](Self::is_source) only if they have all answered.
     pub const fn set_asking_list(&mut self, yes: bool) {
         self.is_asking_list = yes;
     }
 
-    /// Whether the directory must take nothing from a member with an identity yet.
+    /// Whether the directory is still adrift, and so must take no records from a member that has an identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
         self.is_adrift && self.settled().is_none()
     }
 
-    /// For a directory that is adrift: a replica whose identity it has heard, and has not taken.
+    /// If the directory is adrift: a replica whose set identity it has heard and has not adopted, and that identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
         self.strangers.with_identity().filter(|_| self.is_adrift())
     }
 
-    /// Whether every member has been heard, and no caller has an identity.
+    /// Whether the set has no identity yet: every member has been heard, and no replica has announced one.
     #[must_use]
     pub fn is_set_nameless(&self) -> bool {
         self.strangers.with_identity().is_none() && self.features().all(|(_, features)| features.is_some())
     }
 
-    /// Whether a directory that is adrift has to [adopt](Self::adopt) the identity of the sender of this message: the sender invites
-    /// it to a configuration that has it, is the beginning of a new set that has it, or speaks for a majority of its list [V7-45].
+    /// Whether a directory that is adrift has to [adopt](Self::adopt) the set identity of this message's sender. It has
+    /// to if the sender invites it to a configuration that lists it, if the sender is the founder of a new set that
+    /// lists it, or if a majority of its own list names the same identity [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
         let lists_me = sender.lists(self.member);
-        // A member that may not vote may be the first one that was restored, while the others continue with the old history.
+        // A sender that is in doubt does not count. It may be the first member that was restored, while the others
+        // continue with the old history.
         let is_sound = sender.settled.is_some() && sender.standing != Some(Standing::InDoubt);
         match message {
             Message::StatusResponse(_)
@@ -198,7 +203,8 @@ impl SetIdentity {
         }
     }
 
-    /// Whether a directory without an identity has to ignore this message: an invitation of a set that it cannot tell to be its own.
+    /// Whether a directory without an identity has to ignore this message, because it is an invitation from a set that
+    /// may not be the directory's own.
     #[must_use]
     pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
         let member = message.header().member;
@@ -209,8 +215,9 @@ impl SetIdentity {
             && !self.is_source(from, message)
     }
 
-    /// An invitation does not overrule a list: another set may still have this member's id and address. An inviter that the list lacks
-    /// counts only when the listed members have had their say, and none of them has this member in another set.
+    /// Whether `inviter` may give this directory its identity. An invitation does not overrule the directory's list of
+    /// members, because another set may still list this member's id and address. So an inviter outside the list counts
+    /// only when the listed members have had time to answer, and none of them lists this member in another set.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
         let listed = || self.ports.keys().map(|member| self.strangers.member(*member));
         let objects = |known: &Caller| {
@@ -221,8 +228,9 @@ impl SetIdentity {
             || (has_asked && !listed().flatten().flatten().any(objects))
     }
 
-    /// Whether most of the other voters answer with this identity at their addresses. Legacy members cannot have one, and the
-    /// members of a sole voter all count.
+    /// Whether most of the other voters answer with the identity `set` at their configured addresses. Legacy members
+    /// are left out, because they cannot have an identity. If no other member votes, the non-voting members count
+    /// instead.
     fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
         let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
         let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
@@ -235,8 +243,8 @@ impl SetIdentity {
         2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
     }
 
-    /// Whether a majority of all voters answers with this identity at their addresses. No two identities can have that at once, so
-    /// two members never take each other's [V7-48].
+    /// Whether a majority of all voters answers with the identity `set` at their configured addresses. Two identities
+    /// cannot both have such a majority, so two members never swap their identities [V7-48].
     #[must_use]
     pub fn is_outvoted_by(&self, set: SetId) -> bool {
         let voters = self.ports.keys().filter(|member| self.agreement.votes(**member));
@@ -254,7 +262,8 @@ impl SetIdentity {
     #[must_use]
     pub fn founding(&self) -> Founding {
         let stated = self.ports.keys().filter_map(|member| self.strangers.member(*member)?);
-        // A restored set is founded beside the members of the old one.
+        // Members of another set do not count, because a restored set is founded while members of the old set still
+        // run.
         let stated = stated.filter(|known| self.is_known(known.member));
         if stated.clone().any(|known| known.contradicts(self.list())) {
             Founding::ListsDiffer
@@ -277,7 +286,8 @@ impl SetIdentity {
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
-    /// The members that have been heard in this run, and those that the members with the same list have [met](Supplement::met).
+    /// Two bit sets over the members, in the order of their ids: the members that this replica has heard in this run,
+    /// and the members that peers with the same list have [met](Supplement::met).
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let (mut heard, mut stated) = (0, 0);
@@ -289,12 +299,13 @@ impl SetIdentity {
                 known.filter(|known| known.list == self.list()).and_then(|known| known.supplement);
             stated |= supplement.map_or(0, |supplement| supplement.met);
         }
-        // The others have met this replica too.
+        // The peers have met this replica too, so its own bit is cleared.
         let own = u32::try_from(self.ports.range(..self.member).count()).ok();
         (heard, stated & !own.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0))
     }
 
-    /// The directory with which a member of this set has last run at its address, if this process has heard it.
+    /// The directory with which `member` last ran at its configured address, if this process has heard from it as a
+    /// member of this set.
     #[must_use]
     pub fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
         let known = self.strangers.member(member).flatten().filter(|known| known.settled == self.settled());
@@ -315,7 +326,7 @@ impl SetIdentity {
         self.ports.contains_key(&member)
     }
 
-    /// What the process behind a message of this member has stated. `None` if it announces nothing.
+    /// What the process that sent a message as `member` has stated about itself. `None` if it announces nothing.
     #[must_use]
     pub fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
         self.strangers.caller(from, member)
@@ -332,12 +343,12 @@ impl SetIdentity {
         self.strangers.forget(connection);
     }
 
-    /// The connections of which something is remembered.
+    /// The connections for which a statement is remembered.
     pub fn connections(&self) -> impl Iterator<Item = ConnectionId> {
         self.strangers.connections()
     }
 
-    /// The directory belongs to this set. The caller stores that before the first record.
+    /// Makes the directory belong to `set`. The caller stores that before the first log record.
     pub fn adopt(&mut self, now: Instant, set: SetId) {
         self.unstored = None;
         self.announcement.claim = SetClaim { settled: Some(set), proposal: None };
@@ -416,7 +427,7 @@ impl SetIdentity {
     ) -> Result<(), Refusal> {
         let header = message.header();
         let (member, own) = (header.member, self.settled());
-        // A numbered question names nobody, but its connection does.
+        // A numbered question has no member id, so the statement on its connection identifies the sender.
         let asker = self
             .caller(from, member)
             .filter(|_| member.is_empty())
@@ -441,7 +452,8 @@ impl SetIdentity {
             Message::StatusResponse(response) if header.configuration == self.configuration => {
                 Kind::Answer(response.max_ballot)
             }
-            // Two such inviters with listed ids would otherwise pass for a majority of the list.
+            // A foreign invitation is not remembered. Otherwise two such inviters with listed ids could count as a
+            // majority of the list.
             Message::Join(_) if self.is_foreign_invitation(from, message) => return Ok(()),
             Message::Join(_) => Kind::Invitation,
             _ => return Ok(()),
@@ -452,14 +464,16 @@ impl SetIdentity {
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&Word { member, claim, kind }, promised);
-            // Nor does it remember an identity that it does not believe, because a later primary would propose that.
+            // A directory that is adrift does not remember an identity that it does not believe, because a later
+            // primary would propose that identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
         }
         Ok(())
     }
 
-    /// Whether the sender runs where this member does. Another set, or a copy of a directory, may call with the same member id.
+    /// Whether the sender runs at the configured address of `member`. A replica of another set, or one on a copy of a
+    /// directory, may use the same member id.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
         let caller = self.caller(from, member).map(|known| (known.incarnation, known.port));
@@ -476,7 +490,8 @@ impl SetIdentity {
         self.features().all(|(_, features)| features.is_some_and(|features| features & feature != 0))
     }
 
-    /// The other members, each with the features that it has announced last: 0 for a legacy one, `None` until it has been heard.
+    /// The other members, each with the features that it announced last: 0 for a legacy member, and `None` for a member
+    /// that has not been heard.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
         let features = |known: Option<&Caller>| known.map_or(0, |known| known.features);
         self.ports.keys().map(move |member| (*member, self.strangers.member(*member).map(features)))
@@ -496,7 +511,8 @@ impl SetIdentity {
         self.strangers.is_known(member, self.settled())
     }
 
-    /// Whether the member has announced the identity that this replica has. Then it is a source for a state on disk.
+    /// Whether `member` has announced the same set identity as this replica. Only such a member is a source for a state
+    /// on disk.
     #[must_use]
     pub fn is_of_this_set(&self, member: MemberId) -> bool {
         self.strangers.member(member).flatten().is_some_and(|known| known.settled == self.settled())

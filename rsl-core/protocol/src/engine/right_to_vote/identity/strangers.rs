@@ -1,5 +1,5 @@
-//! What the process at the other end of each connection has stated, and whether it is the member that it names: one of this set, at
-//! that member's address, and with the same list of members [V7-27].
+//! What the process at the other end of each connection has stated, and whether that process is the member that it
+//! names. It must belong to this set, run at that member's address, and have the same list of members [V7-27].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -102,15 +102,16 @@ pub struct Caller {
     pub settled: Option<SetId>,
     /// The identity of its directory.
     pub directory: DirectoryId,
-    /// Whether that may vote. Early releases do not say.
+    /// Whether its directory may vote, and the directory's generation. Early releases do not state this.
     pub standing: Option<Standing>,
-    /// What releases before 1.2.0 do not state.
+    /// The part of the announcement that releases before 1.2.0 do not send.
     pub supplement: Option<Supplement>,
     pub(super) features: u64,
-    /// Where it says that it listens.
+    /// The port on which the process says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// Its configuration and the members of that. Earlier releases do not say, nor do they state the next three.
+    /// The number of its configuration, and the hash of that configuration's members. Earlier releases state neither
+    /// this field nor the next three.
     pub(super) list: Option<(u32, ListHash)>,
     pub(super) voted_in: u32,
     pub(super) is_founder: bool,
@@ -143,12 +144,13 @@ impl Caller {
         Some((self.member, self.settled?))
     }
 
-    /// Whether its list has this member, or it states none.
+    /// Whether the process lists `member`. Also true if it states no list.
     pub(super) fn lists(&self, member: MemberId) -> bool {
         self.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(member))
     }
 
-    /// Whether it has stated other members for the same configuration. Versions 1 and 2 state no members.
+    /// Whether the process has stated other members than `own` for the same configuration. Versions 1 and 2 state no
+    /// members.
     pub(super) fn contradicts(&self, own: Option<(u32, ListHash)>) -> bool {
         self.list.zip(own).is_some_and(|((number, list), (own_number, own_list))| {
             number == own_number && list != own_list && ![list, own_list].contains(&ListHash::default())
@@ -161,7 +163,7 @@ impl Caller {
 pub(super) struct Expected {
     pub(super) set: Option<SetId>,
     pub(super) list: Option<(u32, ListHash)>,
-    /// The address of the member that it names, if both are in the same configuration.
+    /// The configured address of the member that the sender names, if the sender is in this replica's configuration.
     pub(super) address: Option<SocketAddrV4>,
 }
 
@@ -173,7 +175,8 @@ pub(super) struct Strangers {
     peers: BTreeSet<MemberId>,
     /// The process on each open connection; `None` if it announces nothing, like a legacy replica.
     connections: BTreeMap<ConnectionId, Option<Caller>>,
-    /// The last caller with the identity of a set whose connection has ended. Its silence does not show that the set has none.
+    /// The last replica that announced a set identity on a connection that has since ended. It is remembered because
+    /// its silence does not show that the set has no identity.
     former_caller: Option<(MemberId, SetId)>,
     /// The last process of each member, for connections without a status message.
     members: BTreeMap<MemberId, Option<Caller>>,
@@ -181,7 +184,8 @@ pub(super) struct Strangers {
     reached: BTreeMap<MemberId, u64>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
-    /// When the last alert of each kind about each replica appeared, while that delays the next one.
+    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and suppresses
+    /// equal alerts.
     alerted: BTreeMap<(MemberId, u8), Instant>,
 }
 
@@ -243,7 +247,7 @@ impl Strangers {
             || self.has_reached(known.member, known.incarnation)
     }
 
-    /// The process behind a message of `member`. `None` if it has announced nothing.
+    /// The process that sent a message as `member`. `None` if it has announced nothing.
     pub(super) fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
         self.connections.get(&from.connection).or_else(|| self.members.get(&member))?.as_ref()
     }
@@ -264,7 +268,7 @@ impl Strangers {
         self.members.get(&member).map(Option::as_ref)
     }
 
-    /// Why the engine may not get a message of `member`.
+    /// Checks whether the engine may get a message of `member`. Fails with the reason if not.
     pub(super) fn check(
         &mut self,
         now: Instant,
@@ -312,7 +316,7 @@ impl Strangers {
         self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
         let others = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
         let has_room = self.peers.contains(&member) || others.count() < self.limits.non_members;
-        // An anonymous question names nobody. The other messages of its sender do.
+        // An anonymous question names no member, so it raises no alert. The sender's other messages do.
         if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);
