@@ -29,7 +29,7 @@ pub struct JournalEntry {
     pub log: Decree,
     /// The place in the log.
     pub offset: u64,
-    /// The bytes: whole records. No bytes mean that the run has ended in order.
+    /// The bytes, which are whole records. An entry without bytes means that the run has ended cleanly.
     pub bytes: Bytes,
 }
 
@@ -38,11 +38,11 @@ pub const fn journal_id(number: u64) -> u64 {
     number >> 32
 }
 
-/// What a journal file says about itself and its neighbours, so that a start notices what is missing. A note is an entry
-/// without bytes, which releases without notes take for the end of an unknown run.
+/// What a journal file says about itself and its neighbours, so that a start notices a missing or shortened file. A
+/// note is an entry without bytes. Releases that know no notes read it as the end of an unknown run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileNote {
-    /// This file has at least so many bytes.
+    /// This file has at least this many bytes.
     Size(u64),
     /// This file continues the file `number`, whose blocks reach `end`.
     Follows {
@@ -63,7 +63,7 @@ impl FileNote {
     const RELEASED: JournalKey = JournalKey(*b"RSLJ released   ");
     const CONTINUED: JournalKey = JournalKey(*b"RSLJ continued  ");
 
-    /// `None` for the entry of a replica.
+    /// The note in `entry`. `None` if it is the entry of a replica.
     pub const fn of(entry: &JournalEntry) -> Option<FileNote> {
         match entry.key {
             FileNote::SIZE => Some(FileNote::Size(entry.offset)),

@@ -18,8 +18,8 @@ pub const PROMISE_FILE: &str = "promise.dat";
 pub const IDENTITY_FILE: &str = "identity.dat";
 /// The file that names the journal with the newest records of the directory. A clean end removes it.
 pub const JOURNAL_FILE: &str = "journal.dat";
-/// The file that exists while a legacy replica must not start. That takes it for a log, finds no number in the name, and fails
-/// before it changes anything [STOR-5].
+/// The file that exists while a legacy replica must not start. A legacy replica takes the file for a log, finds no
+/// number in its name, and fails before it changes anything [STOR-5].
 pub const LEGACY_GUARD_FILE: &str = "journal.log";
 /// The sub-directory for temporary files. A start empties it [STOR-3].
 pub const TEMP_DIRECTORY: &str = "Temp";
@@ -28,8 +28,8 @@ pub const LOCK_FILE: &str = "rsl.lock";
 /// The file that names the process with the lock.
 pub const OWNER_FILE: &str = "rsl.owner";
 
-/// The name of the empty file which says that the state after `decree` came from another member. The linked votes that the log
-/// holds up to there may never have been chosen [V7-21].
+/// The name of the empty file that says that the state after `decree` came from another member. The log's linked votes
+/// up to that decree may never have been chosen [V7-21].
 pub fn copy_mark(decree: Decree) -> String {
     format!("{decree}{COPY_MARK}")
 }

@@ -1,5 +1,5 @@
-//! The files with which an operator repairs the application of a `Replicated`: how far it has come, and what the
-//! replica has to do about its state. Legacy directories do not have them.
+//! The files with which an operator repairs the application of a `Replicated`: how far the application has executed,
+//! and what the replica has to do about its state. Legacy directories do not have these files.
 
 use std::fmt;
 
@@ -13,7 +13,8 @@ use crate::wire::{DecodeError, checksum};
 pub const REPAIRS_FILE: &str = "repairs.dat";
 /// The text file with the [`ExecutionNote`].
 pub const EXECUTION_FILE: &str = "execution.txt";
-/// So many of the newest skipped commands are kept. A state remembers all that it has skipped.
+/// How many of the newest skipped commands the file keeps. The application's state remembers all commands that it has
+/// skipped.
 pub const MAX_SKIPS: usize = 32;
 
 const MAGIC: &[u8; 8] = b"RSLREPR1";
@@ -25,11 +26,12 @@ const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 pub enum Repair {
     /// Copy the state of this member.
     TakeState(MemberId),
-    /// Skip a command as soon as all members wait for that. If one has applied it, copy its state instead.
+    /// Skip a command as soon as all members wait to skip it. If a member has applied the command, copy that member's
+    /// state instead.
     Skip {
         /// The command.
         position: CommandPosition,
-        /// The members that have not got that far, or are gone. They do not count while they are down.
+        /// The members that have not reached the command, or are gone. They do not count while they are down.
         without: Vec<MemberId>,
     },
 }
@@ -54,7 +56,8 @@ impl Repairs {
         std::mem::replace(&mut self.skips, all) != self.skips
     }
 
-    /// What holds for a new set that has the commands before `end`. Its later commands take the same positions again.
+    /// The repairs for a new set that keeps the commands before `end`. Later skips are dropped, because the new set's
+    /// own commands will reuse those positions.
     #[must_use]
     pub fn before(&self, end: CommandPosition) -> Repairs {
         Repairs { skips: self.skips.iter().copied().filter(|skip| *skip < end).collect(), pending: None }
@@ -127,7 +130,8 @@ fn read_position(from: &mut Reader<'_>) -> Result<CommandPosition, DecodeError> 
 pub struct Unfinished {
     /// The decree of the batch.
     pub decree: Decree,
-    /// The command in it. `None` for the work after the commands, such as the commit of a transaction.
+    /// The index of the command in the batch. `None` for the work after the commands, such as the commit of a
+    /// transaction.
     pub index: Option<u32>,
 }
 
@@ -139,22 +143,23 @@ impl Unfinished {
     }
 }
 
-/// What the application of a directory has done. The file is overwritten in place and seldom synced, so an outdated one must not lead
-/// to a skip.
+/// How far the application of a directory has executed. The file is overwritten in place and seldom synced, so an
+/// outdated note must never cause a command to be skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionNote {
-    /// A decree that it has applied whole, in this run or an earlier one.
+    /// A decree that the application has applied completely, in this run or an earlier one.
     pub applied: Decree,
-    /// A start is executing its log, or has ended in that.
+    /// A start is executing the log, or the process has ended during that execution.
     pub is_starting: bool,
-    /// What it was applying last, and has not finished.
+    /// What the application was applying last, and has not finished.
     pub unfinished: Option<Unfinished>,
-    /// Why, if it has failed there.
+    /// The reason, if the application has failed there.
     pub why: String,
 }
 
 impl ExecutionNote {
-    /// The text of the file. It has the same length whenever there is no reason, so that one can overwrite another.
+    /// The text of the file. Its length is constant while `why` is empty, so that a new note can overwrite the old one
+    /// in place.
     #[must_use]
     pub fn encode(&self) -> String {
         let decree = self.unfinished.map(|at| at.decree.to_string()).unwrap_or_default();
@@ -164,7 +169,7 @@ impl ExecutionNote {
         format!("applied {applied:<20}\nstarting {starting}\nunfinished {:31}\n{}", decree + &index, self.why)
     }
 
-    /// Reads the file. What is damaged says nothing.
+    /// Reads the file. A damaged field counts as absent.
     #[must_use]
     pub fn parse(text: &str) -> ExecutionNote {
         let mut lines = text.splitn(4, '\n');

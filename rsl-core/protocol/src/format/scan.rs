@@ -157,8 +157,9 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         }
     }
 
-    /// Says whether the log was written over zeroes [DEC-20]. After an interrupted write, any pages of the last record
-    /// may then be missing, even the first. Without this call, a whole log counts as such after its first linked vote.
+    /// Sets whether the log was written over zeroes. If so, any pages of the last record may be missing after an
+    /// interrupted write, even the first page. Without this call, a scan of a whole log assumes zeroes from the first
+    /// linked vote on [DEC-20].
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
         self.over_zeroes = Some(yes);

@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 use super::Decree;
 
-/// The place of a command in the history of a set. It is the same at every member, and later commands have greater ones. As text it is
-/// the decree, a dot and the index: `17.3`.
+/// The place of a command in the history of a set. It is the same at every member, and later commands have greater
+/// positions. As text it is the decree, a dot and the index: `17.3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandPosition {
     /// The decree of its batch.
     pub decree: Decree,
-    /// Its place in there.
+    /// The index of the command in that batch.
     pub index: u32,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for CommandPosition {
     }
 }
 
-/// A text is no [`CommandPosition`].
+/// A text is not a valid [`CommandPosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a position is a decree, a dot and an index, such as 17.3")]
 #[non_exhaustive]

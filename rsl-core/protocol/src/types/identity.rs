@@ -67,7 +67,7 @@ impl SetId {
         SetId(((first as u128) << 64 | second as u128 | 1).to_be_bytes())
     }
 
-    /// Half as many bits, for a field of a legacy message. It is never 0.
+    /// A 64-bit fingerprint of the identity, which fits into a field of a legacy message. It is never 0.
     #[must_use]
     pub fn fingerprint(self) -> u64 {
         let (halves, _) = self.0.as_chunks::<8>();
@@ -75,7 +75,7 @@ impl SetId {
     }
 }
 
-/// Where a recovered history has left an earlier one.
+/// Where a recovered history has forked from an earlier history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fork {
     /// The earlier history.

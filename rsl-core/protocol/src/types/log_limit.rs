@@ -7,7 +7,7 @@ use super::Instant;
 
 /// The shortest time between two lines for one key.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The most keys at a time. Further keys share one place.
+/// The most keys that are tracked at a time. The lines of further keys are left out, and counted together.
 const MAX_KEYS: usize = 16;
 
 /// Allows one log line a minute for each key, and counts the lines that were left out. A key distinguishes the
@@ -15,7 +15,7 @@ const MAX_KEYS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct LogLimit<K = ()> {
     entries: BTreeMap<K, Entry>,
-    /// The number of lines left out for keys without a place.
+    /// The number of lines left out for keys that are not tracked.
     others: u64,
 }
 

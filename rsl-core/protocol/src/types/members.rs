@@ -40,7 +40,7 @@ impl Node {
         if self.learn_port == 0 { self.rsl_port.wrapping_add(1) } else { self.learn_port }
     }
 
-    /// Whether it counts for majorities and may lead. A non-voting member executes everything all the same.
+    /// Whether the member counts for majorities and may become primary. A non-voting member still executes every entry.
     #[must_use]
     pub fn is_voting(&self) -> bool {
         !self.host_name.ends_with(NON_VOTING.as_bytes())

@@ -31,13 +31,13 @@ branches! {
     BeganWithMajority,
     /// A directory votes because an operator vouches for it.
     Vouched,
-    /// A directory does not found a set, because another set calls it.
+    /// A directory does not found a set, because a member of another set has contacted it.
     FoundingRefused,
     /// A directory waits, because too many others have lost something as well.
     TooFewSound,
     /// A directory waits until a change of members is decided.
     AwaitedChange,
-    /// Answers are void, because they may be older than the loss at another member.
+    /// Answers to inquiries are void, because they may be older than another member's loss of data.
     AskedAgain,
     /// A copy of a vote arrives after later votes of its primary.
     LateVote,
@@ -67,7 +67,7 @@ branches! {
     LogsKept,
     /// Timers wait for a long message.
     LongMessage,
-    /// An idle primary leaves its heartbeat out.
+    /// An idle primary leaves out its empty vote.
     Rested,
     /// A secondary loses its connection to the primary.
     PrimaryClosed,
@@ -83,13 +83,13 @@ branches! {
     TookOver,
     /// A primary gets nothing chosen, and lets the others elect a successor.
     VotesStalled,
-    /// The same, because its execution stands still.
+    /// A primary lets the others elect a successor, because its execution makes no progress.
     ExecutionStalled,
-    /// A primary slows its writes, because no successor is near.
+    /// A primary slows its writes, because no secondary could take over soon.
     Throttled,
-    /// A primary prepares in place above the promise of a member.
+    /// A primary outbids the promise of a member without giving up its leadership.
     Outbid,
-    /// A primary prepares in place, because its term has no room for another run of a member.
+    /// A primary begins a new term, because the present term has no room for another run of a member.
     TermRenewed,
     /// A primary whose execution has fallen behind hands over to a member that has kept up.
     BacklogHandedOver,
@@ -103,7 +103,7 @@ branches! {
     Redialed,
     /// A directory votes because a primary has got later decrees chosen without it.
     AdmittedAsServed,
-    /// Another member remembers more of a directory than that has.
+    /// Another member remembers more of a directory than the directory holds.
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
@@ -113,9 +113,9 @@ branches! {
     VersionRaised,
     /// A replica stops, because it differs from a majority.
     StoppedForDifference,
-    /// A replica stops serving, because the log has another digest.
+    /// A replica stops serving, because its digest differs from the digest in the log.
     Refuted,
-    /// A newer build waits, because an older one has another digest.
+    /// A newer build of the service waits, because an older build has another digest.
     Disputed,
     /// A replica takes the state of the member that an operator has chosen.
     StateChosen,

@@ -1,5 +1,5 @@
-//! The requests of operators' tools and their answers. A connection carries one of each: `RSLADMIN`, a length of four bytes, a byte
-//! for the kind, and its fields.
+//! The requests of operators' tools, and their answers. A connection carries one request and one answer. Each consists
+//! of `RSLADMIN`, a length of four bytes, a byte for the kind, and the fields of that kind.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -11,17 +11,18 @@ use super::parcel::{Body as _, Field, bodies};
 use super::{DecodeError, EncodeError, Obstacle, ServiceReport};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 
-/// The first bytes. No message of the learn port begins so.
+/// The first bytes of every request and answer. No other message of the learn port begins with them.
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
 /// The size of the magic and the length.
 pub const HEAD: usize = 12;
 /// The most members in a list of wanted ones.
 pub const MAX_LISTED: usize = 64;
-/// The longest request. It holds so many members with the longest host names.
+/// The longest request. It has room for `MAX_LISTED` members with the longest host names.
 pub const MAX_REQUEST: u32 = 32 << 10;
 /// The longest answer: the description of the largest set.
 pub const MAX_ANSWER: u32 = 32 << 20;
-/// What the source of a [`Request::Copy`] sends while it has nothing else: before its answer, and between the pieces of a state.
+/// What the source of a [`Request::Copy`] sends while it has nothing else to send: before its answer, and between the
+/// pieces of a state.
 pub const KEEP_ALIVE: [u8; 4] = [0xFF; 4];
 /// Ids and members have the layout of this version.
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
@@ -36,7 +37,7 @@ pub enum Request {
     Change {
         /// What changes.
         edit: Edit,
-        /// Also if no majority of the new set takes part.
+        /// Makes the change even if no majority of the new set participates.
         force: bool,
     },
     /// Begins to hand leadership to this member.
@@ -45,24 +46,24 @@ pub enum Request {
     Checkpoint(Decree),
     /// Sends the newest checkpoint, or a state on disk.
     Backup,
-    /// Has a primary copy a checkpoint of this decree or a later one from another member. One that is not primary, or is the only
-    /// voter, saves it.
+    /// Has a primary copy a checkpoint of this decree or a later one from another member. A replica that is not
+    /// primary, or is the only voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
     /// Sends a state on disk, if it has executed this decree. It needs no permission, like the copy of a checkpoint.
     State(Decree),
-    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It has their bytes and two more fields, which
-    /// earlier releases ignore.
+    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like those
+    /// requests, with two more fields that earlier releases ignore.
     Copy {
         /// The decree of a `State`. `None` for a `Backup`.
         at_least: Option<Decree>,
         /// The longest pause of the source, in milliseconds.
         pause_ms: u32,
-        /// Another source is at work already. A primary refuses if it would have to stop executing.
+        /// Another source is already working on this copy. A primary then refuses if it would have to stop executing.
         is_spare: bool,
     },
     /// The [`Copy`](Request::Copy) of a member whose set has an identity. A replica of another set refuses it [V7-45].
     CopyWithin {
-        /// That identity, which follows the other fields.
+        /// The identity of the set. It is encoded after the other fields.
         set: SetId,
         /// The decree of a `State`.
         at_least: Decree,
@@ -77,21 +78,24 @@ pub enum Request {
     Check,
     /// Gives up the state of the application, and copies that of this member.
     TakeState(MemberId),
-    /// Makes this member's state the right one for a few seconds. The tool repeats it until the others have that state.
+    /// Declares this member's state the right one, for a few seconds. The tool repeats the request until the other
+    /// members have that state.
     ChooseState,
     /// Has the primary set the time of the set to that of a majority of the clocks.
     ResetTime,
-    /// Changes the wanted members, at any member. It is answered with [`Wanted`] when the wish is recorded or fulfilled. After a
-    /// few seconds it is answered with [`Answer::Waits`], and has to be repeated.
+    /// Changes the wanted members. Any member takes this request. The answer is [`Wanted`] when the wanted members are
+    /// recorded or reached. Otherwise the answer is [`Answer::Waits`] after a few seconds, and the tool has to repeat
+    /// the request.
     Wish {
         /// What changes.
         edit: Edit,
-        /// An earlier attempt has had no result, so it may be fulfilled already.
+        /// An earlier attempt has had no result, so the change may have been made already.
         is_repeated: bool,
     },
     /// Answers with [`Wanted`]. It needs no permission, like [`Describe`](Request::Describe).
     Wanted,
-    /// Continues the [`Copy`](Request::Copy) of a member whose connection was reset, after so many bytes of the answer [XFER-55].
+    /// Continues the [`Copy`](Request::Copy) of a member whose connection was reset, after this many bytes of the
+    /// answer [XFER-55].
     Resume(u64),
 }
 
@@ -127,17 +131,18 @@ pub enum Answer {
     NotPrimary,
     /// The request has failed, for this reason.
     Failed(String),
-    /// So many bytes of a file follow.
+    /// This many bytes of a file follow.
     File(u64),
-    /// The state after this decree follows, in pieces with a length and a checksum. It has this configuration, and these members.
+    /// The state after this decree follows, in pieces that each have a length and a checksum. The other fields are the
+    /// number and the members of the state's configuration.
     State(Decree, u32, MemberSet),
     /// To [`Request::Findings`].
     Findings(Box<Findings>),
     /// To [`Request::Wanted`].
     Wanted(Box<Wanted>),
-    /// A wish is not recorded yet.
+    /// The wanted members are not recorded yet, for this reason.
     Waits(Obstacle),
-    /// A wish has ended.
+    /// The request for other members has ended without success, for this reason.
     Refused(Obstacle),
 }
 
@@ -146,11 +151,11 @@ bodies! {
     pub struct Wanted {
         /// The number of the newest configuration that the replica knows.
         pub configuration: u32,
-        /// The members of that.
+        /// The members of that configuration.
         pub members: MemberSet,
-        /// The wish that it records.
+        /// The wanted members that the configuration records, if any.
         pub wanted: Option<MemberSet>,
-        /// What that waits for.
+        /// What the change to the wanted members waits for.
         pub obstacle: Option<Obstacle>,
     }
 }
@@ -159,23 +164,23 @@ bodies! {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Findings {
-    /// Its running checksum of the requests after some decrees, in ascending order.
+    /// The replica's running checksum of the requests after some decrees, in ascending order.
     pub requests: Vec<(Decree, u64)>,
-    /// The report of its application, if that is a `Replicated`.
+    /// The report of the replica's application, if that application is a `Replicated`.
     pub service: Option<ServiceReport>,
-    /// Whether that offers a digest.
+    /// Whether the member's build of the service can compute a digest.
     pub has_digest: bool,
-    /// The differences that it has found, a line each.
+    /// The differences that the replica has found, one on each line.
     pub differences: String,
-    /// It has stopped for one of them.
+    /// The replica has stopped because of one of these differences.
     pub has_stopped: bool,
-    /// It waits for an operator's repair to end.
+    /// The replica waits for an operator's repair to end.
     pub is_under_repair: bool,
-    /// It has found the first command that members have answered differently.
+    /// The replica has found the first command that members have answered differently.
     pub knows_position: bool,
-    /// The time of the set, as far as it has executed, is well ahead of a majority of the clocks.
+    /// The time of the set, as far as the replica has executed, is well ahead of a majority of the clocks.
     pub is_time_ahead: bool,
-    /// Its version and commit. Empty if it runs 1.0.0.
+    /// The version and commit of the replica's library. Empty if it runs 1.0.0.
     pub release: String,
 }
 
@@ -184,11 +189,11 @@ pub struct Findings {
 pub struct Description {
     /// The replica.
     pub member: MemberId,
-    /// The number of the configuration that it has executed.
+    /// The number of the configuration that the replica has executed.
     pub configuration: u32,
-    /// The members of that.
+    /// The members of that configuration.
     pub members: MemberSet,
-    /// The primary that it is or follows. Empty if there is none.
+    /// The primary that the replica follows, or the replica itself if it is primary. Empty if there is none.
     pub primary: MemberId,
     /// Its newest accepted decree.
     pub accepted: Decree,
@@ -196,7 +201,7 @@ pub struct Description {
     pub passed: Decree,
     /// The decree of its newest checkpoint, 0 without one.
     pub checkpoint: Decree,
-    /// Why it is not ready. Empty if it is.
+    /// Why the replica is not ready. Empty if it is ready.
     pub unready: String,
     /// Its setting `admin`. Empty if that is off.
     pub admin: String,
@@ -321,7 +326,8 @@ impl Request {
         }
     }
 
-    /// The same copy for a member of this set.
+    /// Turns the copy of a state into a `CopyWithin` for `set`, if the set has an identity. Other requests stay as they
+    /// are.
     #[must_use]
     pub fn within(self, set: Option<SetId>) -> Request {
         match (self, set) {
@@ -430,7 +436,7 @@ impl Request {
 }
 
 impl Answer {
-    /// Reads one.
+    /// Reads one answer from `stream`.
     ///
     /// # Errors
     /// If it is malformed or too long, or the stream fails.

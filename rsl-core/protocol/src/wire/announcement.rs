@@ -13,17 +13,18 @@ use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, Set
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
-/// The first bytes of the statement. It follows the checksum, because earlier releases would take a longer trailer for one with a lane.
+/// The first bytes of the statement. The statement follows the trailer's checksum, because earlier releases would read
+/// a longer trailer as one with a lane.
 const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
 /// The size of the passed decree, which follows them in some answers.
 const PASSED: u16 = 8;
-/// The passed decree of a message that has none, but a lane after it.
+/// The value that fills the field of the passed decree when a message has no such decree, but further fields follow.
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane.
 const LANE: u16 = 32;
-/// The size of a standing. It comes last, and is too short for earlier releases to take it for a lane.
+/// The size of a standing. It is the last field, and is too short for earlier releases to mistake it for a lane.
 const STANDING: u16 = 16;
 /// The generation of a directory that may not vote.
 const IN_DOUBT: u64 = u64::MAX;
@@ -60,20 +61,21 @@ pub struct Announcement {
     pub passed: Option<Decree>,
     /// The sender's end of a lane that it offers or accepts on this connection.
     pub lane: Option<LaneAddress>,
-    /// Whether its directory may vote. Earlier releases send none, and know no [summaries](super::Named::Summary).
+    /// Whether the sender's directory may vote. Earlier releases send no standing, and know no
+    /// [summaries](super::Named::Summary).
     pub standing: Option<Standing>,
-    /// Its configuration and its history. Earlier releases send none.
+    /// The sender's configuration and history. Earlier releases send no statement.
     pub statement: Option<Statement>,
-    /// It travels only after a statement. Releases before 1.2.0 send none.
+    /// Further facts about the sender, which travel only after a statement. Releases before 1.2.0 send no supplement.
     pub supplement: Option<Supplement>,
 }
 
 /// What a member says about its right to vote, so that the others can compare it with what they remember [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Its directory is new or may have lost something, and it knows that.
+    /// The member's directory is new or may have lost data, and the member knows that.
     InDoubt,
-    /// It votes.
+    /// The member's directory may vote.
     Sound {
         /// The generation of its directory.
         generation: u64,
@@ -87,7 +89,7 @@ pub enum Standing {
 pub struct LaneAddress(pub [u8; LANE as usize]);
 
 impl Announcement {
-    /// The same for one message, which names a chosen decree or the end of a lane.
+    /// This announcement with the fields that belong to one message: a chosen decree, and the sender's end of a lane.
     #[must_use]
     pub const fn with(self, passed: Option<Decree>, lane: Option<LaneAddress>) -> Announcement {
         Announcement { passed, lane, ..self }

@@ -26,18 +26,18 @@ pub enum Parcel {
     Refused(BatchId),
 }
 
-/// A sign of life of the primary.
+/// A primary's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pulse {
-    /// Its clock. Later pulses have later times.
+    /// The primary's clock. Later pulses have later times.
     pub at: Instant,
-    /// Its newest vote.
+    /// The decree of the primary's newest vote.
     pub accepted: Decree,
-    /// Its last chosen vote, or 0 before its first.
+    /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
     pub chosen: Decree,
-    /// No proposal of an earlier primary is chosen after this decree. 0 before its first chosen vote.
+    /// No proposal of an earlier primary is chosen after this decree. 0 before this primary's first vote is chosen.
     pub fence: Decree,
-    /// It asks for a lease. Otherwise it has given up all earlier ones.
+    /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
     pub asks_for_lease: bool,
     /// It is the receiver's turn to save a checkpoint.
     pub may_save: bool,
@@ -48,18 +48,18 @@ pub struct Pulse {
 pub struct Follows {
     /// The time in the pulse.
     pub at: Instant,
-    /// The newest vote of the pulse, if the secondary has it on disk and needs no further one. Otherwise 0.
+    /// The pulse's `accepted`, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
     pub rests_at: Decree,
-    /// For this time it helps to elect nobody.
+    /// For this long, the secondary promises not to help elect another primary.
     pub lease: Duration,
-    /// It saves a checkpoint, or waits for its turn.
+    /// The secondary is saving a checkpoint, or waits for its turn to save one.
     pub wants_to_save: bool,
-    /// The application's number, as in an acknowledgement.
+    /// The vote payload of the secondary's application, as in a `VoteAccepted`.
     pub payload: u64,
 }
 
 impl Parcel {
-    /// Whether this Prepare is none, but carries a parcel.
+    /// Whether this Prepare is only the envelope of a parcel.
     #[must_use]
     pub fn is_in(prepare: &Prepare) -> bool {
         parcel::is_in(prepare)

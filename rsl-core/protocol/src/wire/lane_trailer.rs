@@ -1,4 +1,5 @@
-//! How a learner offers a lane, and how the server accepts it: the same bytes, after the fields of the request and before the answer.
+//! How a learner offers a lane, and how the server accepts it. Both send the same trailer: the learner after the fields
+//! of its request, and the server before its answer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -110,7 +110,8 @@ impl Header {
         Some((u32::try_from(self.payload >> 32).ok()?, owner))
     }
 
-    /// The same header with a [`linked_ballot`](Self::linked_ballot). `owner` is `None` if it is no member.
+    /// The same header with a [`linked_ballot`](Self::linked_ballot). `owner` is `None` if the ballot's owner is not a
+    /// member.
     #[must_use]
     pub fn with_linked_ballot(self, number: u32, owner: Option<usize>) -> Header {
         Header { payload: (u64::from(number) << 32) | owner.map_or(0, |index| index as u64 + 1), ..self }

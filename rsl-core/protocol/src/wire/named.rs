@@ -9,10 +9,11 @@
 //! 2. If the body is a new struct, declare it in `bodies.rs`.
 //! 3. Handle it where the compiler asks, and add it to `wire/tests/named.rs` and to the table in `docs/PROTOCOL.md`.
 //!
-//! Any member may send it to any other, in every protocol version and configuration; with `is_answer` also on the connection of the
-//! question. Its handler checks the sender. It leaves under a message id that legacy replicas and earlier releases drop, keeping
-//! the connection, so the sender must cope with silence. They log the drop: send a frequent message only to members whose
-//! [`Announcement`](super::Announcement) has a feature bit for it [V7-31].
+//! Any member may send such a message to any other member, in every protocol version and configuration. With
+//! `is_answer`, it may also travel on the connection of the question. Its handler checks the sender. Legacy replicas
+//! and earlier releases drop its message id and keep the connection, so the sender must cope with silence. They also
+//! log each drop, so send a frequent message only to members whose [`Announcement`](super::Announcement) has a feature
+//! bit for it [V7-31].
 //!
 //! # How to add a field
 //!
@@ -38,7 +39,7 @@ macro_rules! messages {
         parcels { $($(#[$parcel_doc:meta])* $number:literal => $parcel:ident($body:ty): $parcel_traits:expr,)* }
         others { $($(#[$other_doc:meta])* $other:ident($($part:ty),*): $other_traits:expr,)* }
     ) => {
-        /// A message as what it means.
+        /// A message under the name of what it means, whichever envelope it travels in.
         ///
         /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)), the decree and
         /// the ballot's member do not travel. Its receiver compares `ballot.id`.
@@ -182,7 +183,8 @@ macro_rules! messages {
                         Message::StatusQuery(Header { checksum: u64::from_le_bytes(*$marker), ..header })
                     })*
                     $(Named::$parcel(header, body) => parcel::pack(&header, $number, &body),)*
-                    // Without a ballot it counts for nothing, even at a primary that does not know learners.
+                    // Without a ballot the answer counts for no majority, even at a primary that does not know
+                    // non-voting members.
                     Named::VoteLearned(header) => Message::VoteAccepted(Header { ballot: Ballot::EMPTY, ..header }),
                     Named::ReadIndexQuery(header, number) => numbered::Numbered::Read(number).pack(header),
                     Named::Inquiry(header, number) => numbered::Numbered::Inquiry(number).pack(header),
@@ -242,26 +244,28 @@ messages! {
         6 => ForwardRepeated(BatchId): PARCEL,
         /// The primary has no room for this batch, and will never propose it.
         7 => ForwardRefused(BatchId): PARCEL,
-        /// A long message between the two members advances. Its sender cannot see that once the bytes are in buffers on the way.
+        /// A long message between the two members is making progress. The sender of that message cannot see this once
+        /// its bytes are in the buffers along the way.
         8 => Receipt(()): PARCEL,
         /// The sender's statement again, and how far its log reaches.
         9 => Summary(Summary): PARCEL,
         /// Answers a member that the sender refuses, or whose directory is in doubt.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
-        /// The primary gives up its leadership. Of each run of the receiver it has proposed no batch after the one in this list.
+        /// The primary gives up its leadership. The list has a batch for each run of the receiver, and the primary has
+        /// proposed no later batch of that run.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,
         /// The version, the clock and the checksums of the sender's application.
         12 => ServiceReport(ServiceReport): PARCEL,
-        /// The same, in answer to a report that asks for it.
+        /// A `ServiceReport` in answer to a report that asks for one.
         13 => ServiceAnswer(ServiceReport): MessageTraits { is_answer: true, ..PARCEL },
         /// How far the sender is on the way to the members that an operator wants.
         14 => MemberNote(MemberNote): PARCEL,
-        /// The primary is about to give up its leadership, and this member stands first.
+        /// The primary is about to give up its leadership, and this member should start the first election.
         15 => Successor(MemberId): PARCEL,
     }
     others {
-        /// A learner, or a member that lacks the application's state, has logged a vote. It counts for no majority, and its ballot
-        /// does not travel.
+        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The message counts
+        /// for no majority, and its ballot does not travel.
         VoteLearned(Header): MessageId::VoteAccepted.traits(),
         /// Asks which decree a consistent read must wait for. The response repeats the number.
         ReadIndexQuery(Header, u64): PROMPT_QUERY,

@@ -1,8 +1,9 @@
-//! Numbered questions: status queries of nobody, whose decree is a number that the answer repeats [V7-29].
+//! Numbered questions: anonymous status queries whose decree is a number that the answer repeats [V7-29].
 //!
-//! Such a query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas answer it
-//! like any other. Only this library asks it, so the answer may say more than a StatusResponse otherwise does. It does so
-//! in its own fields, because everything in a message has to come from one moment.
+//! Such a query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas answer
+//! it like any other query. Only this library sends such queries, so the answer may say more than an ordinary
+//! `StatusResponse`. The additional facts travel in the fields of the `StatusResponse` itself, because everything in a
+//! message has to describe the same moment.
 
 use super::{Header, Kind, Message, Named, StatusResponse};
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
@@ -10,9 +11,9 @@ use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 /// The first number of each kind. No decree is as high.
 const READS: u64 = 1 << 62;
 const INQUIRIES: u64 = READS + (1 << 61);
-/// The age of a vote that is chosen.
+/// The value of `last_received_ago` that says that the sender's newest vote is chosen.
 const CHOSEN: i64 = i64::MIN;
-/// The states of a directory that may have lost something. The roles end at 4.
+/// The values of `state` for a directory that may have lost something. The numbers of the roles end at 4.
 const WITHOUT_HISTORY: u32 = 16;
 const WITH_HISTORY: u32 = 17;
 /// The role that such a directory is taken to have.
@@ -153,7 +154,7 @@ impl InquiryResponse {
 pub struct Doubt {
     /// The random number of its run. The loss happened before that run began.
     pub run: u64,
-    /// Its files prove that it has had a history in this configuration, so the set is not new.
+    /// The member's files prove that it has had a history in this configuration, so the set is not new.
     pub has_history: bool,
 }
 

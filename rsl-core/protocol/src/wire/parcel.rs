@@ -1,8 +1,9 @@
 //! The bytes of parcels: messages between our own members that have a body of their own [V7-31].
 //!
-//! A parcel has `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. Its envelope is a Prepare
-//! with the empty ballot, which nobody promises. The first seven kinds also travel as one, and go only to members that have asked
-//! for them. A legacy replica answers a Prepare, so all later kinds travel under an id that it drops.
+//! A parcel has `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. Its
+//! envelope is a Prepare with the empty ballot, which nobody promises. The first seven kinds also travel as a Prepare,
+//! and go only to members that have asked for them. A legacy replica would answer a Prepare, so all later kinds travel
+//! under a message id that legacy replicas drop.
 
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ pub(super) fn decode_with_own_id(bytes: &Bytes) -> Result<Message, DecodeError> 
     let raw = read_header(&mut from)?;
     let cookie = from.take("parcel", u64::from(raw.length) - from.offset() as u64)?;
     let message = Message::Prepare(Prepare { header: raw.header, cookie });
-    // Anything else would pass for a real Prepare.
+    // Only a parcel of a later kind may have this id. Any other content could be mistaken for a real Prepare.
     if message.has_legacy_id() { Err(DecodeError::UnknownId(OWN_ID)) } else { Ok(message) }
 }
 
@@ -136,7 +137,8 @@ macro_rules! bodies {
 }
 pub(super) use bodies;
 
-/// A body in the middle of a message. A field that it has gained must travel elsewhere, because earlier releases read on after the others.
+/// A body in the middle of a message. A field that was added to it later must travel elsewhere, because earlier
+/// releases expect the rest of the message directly after the old fields.
 pub(super) trait Body: Sized {
     fn put_without(&self, left_out: &[&str], out: &mut BytesMut);
     fn read_without(left_out: &[&str], from: &mut Reader<'_>) -> Result<Self, DecodeError>;
@@ -248,8 +250,8 @@ impl<A: Field, B: Field> Field for (A, B) {
     }
 }
 
-/// A byte that says whether the value follows. The body of an earlier release ends before it, so an `Option` belongs at the end of
-/// a body, and never into a list.
+/// An `Option` is a byte that says whether the value follows. The body of an earlier release ends before that byte, so
+/// an `Option` belongs at the end of a body, and never in a list.
 impl<T: Field> Field for Option<T> {
     fn size(&self) -> usize {
         1 + self.as_ref().map_or(0, T::size)

@@ -11,43 +11,47 @@ use super::{DecodeError, checksum};
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node};
 
 bodies! {
-    /// The configuration and the history of a member. It follows each [`Announcement`](super::Announcement), and stands inside other
-    /// bodies, so it cannot grow.
+    /// The configuration and the history of a member. It follows each [`Announcement`](super::Announcement), and is
+    /// embedded in other bodies, so no field can be added.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Statement {
-        /// The incarnation in its announcement.
+        /// The incarnation in the member's announcement.
         pub incarnation: u64,
-        /// The number of the configuration in which it votes.
+        /// The number of the configuration in which the member votes.
         pub configuration: u32,
         /// The members of that configuration.
         pub list: ListHash,
         /// The last configuration in which its directory has accepted a log entry as a member, or 0.
         pub voted_in: u32,
-        /// A member in its list has had a history or another list, so its own empty directory is no sign of a new set.
+        /// Another member in the list has had a history or another list, so this member's empty directory is no sign of
+        /// a new set.
         pub has_met_history: bool,
         /// Its directory is the beginning of a new set, and has accepted nothing since it became that.
         pub is_founder: bool,
-        /// It is the primary or a secondary of that configuration, so a majority there has answered it.
+        /// The member is the primary or a secondary of that configuration, so a majority of that configuration has
+        /// answered it.
         pub has_majority: bool,
-        /// The hash of its committed history after some decrees. Empty if it has stopped for a difference [V7-47].
+        /// The hash of the member's committed history after some decrees. Empty if the member has stopped because it
+        /// differs from the others [V7-47].
         pub history: HistorySample,
     }
 
-    /// What a member states after its [`Statement`]. It ends the message, so it can grow.
+    /// What a member states after its [`Statement`]. It ends the message, so fields can be added.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Supplement {
         /// How far its log reached when this process started [V7-46].
         pub began_with: Reach,
-        /// Until it has voted: the founders that it knows to have been started, one bit for each in the order of the ids [V7-54].
+        /// Until the member has voted: the founders that it knows to have been started, one bit for each in the order
+        /// of the ids [V7-54].
         pub met: u64,
     }
 
     /// How far a log reaches [V7-46].
     #[derive(Copy)]
     pub struct Reach {
-        /// The last decree that it knows to be committed.
+        /// The last decree that the log's owner knows to be committed.
         pub committed: Decree,
         /// The decree of its newest entry.
         pub newest: Decree,
@@ -55,8 +59,8 @@ bodies! {
         pub ballot: u64,
     }
 
-    /// Stands for the ids and the votes of a list of members. Addresses and order do not count, because each machine may have its
-    /// own names for the others.
+    /// A hash of a list of members: their ids, and whether each of them votes. Addresses and order do not count,
+    /// because each machine may have its own names for the others.
     #[derive(Copy)]
     pub struct ListHash {
         sum: u64,
@@ -76,8 +80,9 @@ impl Reach {
             | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
     }
 
-    /// Whether this may be the log that has held the committed decree `held`, when its newest entry had a ballot of this rank. The
-    /// length alone does not tell: an uncommitted tail of an earlier primary may reach beyond any decree.
+    /// Whether this may be the same log that once held the committed decree `held`, while its newest entry had a ballot
+    /// of rank `ballot`. The length alone does not tell, because an uncommitted tail from an earlier primary may reach
+    /// beyond any decree.
     #[must_use]
     pub fn holds(self, held: Decree, ballot: u64) -> bool {
         self.committed >= held || (self.newest >= held && self.ballot >= ballot)
@@ -98,7 +103,7 @@ impl ListHash {
         members.nodes.iter().fold(ListHash::default(), add)
     }
 
-    /// A number for each member with or without its vote, in ascending order.
+    /// A hash for each member, of its id and of whether it votes, in ascending order.
     #[must_use]
     pub fn entries(members: &MemberSet) -> Vec<u64> {
         let mut entries: Vec<u64> = members.nodes.iter().map(ListHash::entry).collect();
@@ -116,7 +121,7 @@ impl ListHash {
         self.sum
     }
 
-    /// Whether the list has this member. Of the ids that a list of seven lacks, about one in 700 passes too.
+    /// Whether the list has `member`. With seven members, about one in 700 other ids is a false positive.
     #[must_use]
     pub fn has(self, member: MemberId) -> bool {
         let (low, high) = bits_of(member);
@@ -200,7 +205,7 @@ pub enum Refusal {
     OtherMembers = 3,
     /// The two have committed different log entries.
     OtherHistory = 4,
-    /// The sender's directory has less than the member remembers of it.
+    /// The sender's directory holds less than the member remembers it to have held.
     OldDirectory = 5,
 }
 

@@ -12,8 +12,8 @@ use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum, put_claim, read_claim};
 
 const MAGIC: &[u8; 8] = b"RSLIDENT";
-/// The layouts with an [`Identity`] alone, with a [`DirectoryRecord`], with a [`Past`] too, and with the fields after that. Later ones
-/// may add fields before the checksum.
+/// The layouts of the file: 1 has only an [`Identity`], 2 a [`DirectoryRecord`], 3 also a [`Past`], and 4 further
+/// fields after that. Later layouts may add fields before the checksum.
 const IDENTITY: u16 = 1;
 const RECORD: u16 = 2;
 const PAST: u16 = 3;
@@ -21,7 +21,7 @@ const AFTER_PAST: u16 = 4;
 /// The size of the first layout, and the place of its directory id.
 const SIZE: usize = 215;
 const DIRECTORY: std::ops::Range<usize> = 10..26;
-/// Earlier releases take a longer file for damaged.
+/// The largest size of the file. Earlier releases treat a longer file as damaged.
 pub(super) const MAX_SIZE: usize = 4096;
 /// The most forks and members in a record.
 const MAX_FORKS: usize = 16;
@@ -66,7 +66,7 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// The same with another claim about the set.
+    /// This identity with another claim about the set.
     #[must_use]
     pub const fn claiming(self, claim: SetClaim, settled_at: u64) -> Identity {
         Identity { claim, settled_at, ..self }
@@ -85,7 +85,7 @@ impl Identity {
         Identity { directory, member, claim, settled_at: 0, ip, rsl_port, learn_port }
     }
 
-    /// The bytes of a file that has nothing else.
+    /// The bytes of a file that holds only this identity.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         seal(self.fields(IDENTITY))
@@ -132,11 +132,12 @@ impl Identity {
 pub struct MemberRecord {
     /// That member.
     pub member: MemberId,
-    /// The highest generation that it has announced.
+    /// The highest generation that the member has announced.
     pub generation: u64,
-    /// A chosen decree that its log has held in that generation.
+    /// A chosen decree that the member's log has held in that generation.
     pub held: Decree,
-    /// The process that has said so. What it announces about its own start does not contradict that.
+    /// The member's process that has reported `held`. That process may have started with a shorter log, which is no
+    /// contradiction.
     pub incarnation: u64,
 }
 
@@ -152,7 +153,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// What a member has that differs, to stand between "has" and "than".
+    /// A phrase that describes the difference, for a sentence of the form "the member has ... than the others".
     #[must_use]
     pub const fn difference(self) -> &'static str {
         match self {
@@ -178,28 +179,32 @@ impl Subject {
 pub struct DirectoryRecord {
     /// Whom the directory belongs to.
     pub identity: Identity,
-    /// Where its history has left earlier ones, the oldest first.
+    /// Where the directory's history has forked from earlier histories, the oldest fork first.
     pub forks: Vec<Fork>,
-    /// It rises whenever the member gets its right to vote back, so an earlier directory of the member has a lower one [V7-46].
+    /// A counter that rises whenever the member regains its right to vote, so that an older copy of the directory has a
+    /// lower generation [V7-46].
     pub generation: u64,
-    /// The other members.
+    /// What this directory remembers of the other members.
     pub members: Vec<MemberRecord>,
-    /// Among these decrees, the replica has come to differ from a majority [V7-47].
+    /// The range of decrees within which the replica has come to differ from a majority [V7-47].
     pub differs: Option<(Decree, Decree)>,
-    /// In what it differs.
+    /// What differs: the requests, the answers or the state.
     pub differs_in: Subject,
     /// The configuration has non-voting members.
     pub has_non_voting: bool,
-    /// What it has taken part in.
+    /// What the directory has participated in.
     pub past: Past,
-    /// For those of `members` that have said so: the ballot number of their newest entry when they reported their decree [V7-46].
+    /// The ballot number of each member's newest entry when that member reported its decree. Members that have not
+    /// stated one are absent [V7-46].
     pub ballots: BTreeMap<MemberId, u32>,
     /// Until the directory has voted: the [sum](crate::wire::ListHash::sum) of its list, and the founders in that list that it has
     /// [met](crate::wire::Supplement::met) [V7-54].
     pub met: (u64, u64),
-    /// The identity is provisional: the set has had legacy members, which may run here again, and keep none of this up [V7-48].
+    /// Whether the identity is provisional: the set has had legacy members, so a legacy program may run on this
+    /// directory again, and would not keep this file up to date [V7-48].
     pub is_provisional: bool,
-    /// If so: the fingerprint of the checkpoint for which `members` and the hashes of the history are true, or 0 without a checkpoint.
+    /// If the identity is provisional: the fingerprint of the checkpoint for which `members` and the hashes of the
+    /// history are true, or 0 without a checkpoint.
     pub checkpoint: u64,
 }
 
@@ -223,7 +228,7 @@ impl From<Identity> for DirectoryRecord {
 }
 
 impl DirectoryRecord {
-    /// Its history, if that has an identity.
+    /// The directory's history and its ancestors, if the set has an identity.
     #[must_use]
     pub fn lineage(&self) -> Option<Lineage> {
         self.identity.claim.settled.map(|set| Lineage { set, forks: self.forks.clone() })
@@ -271,7 +276,7 @@ impl DirectoryRecord {
         out
     }
 
-    /// Empty if they are all zero.
+    /// The fields that layout 4 adds. Empty if they are all zero.
     fn fields_after_past(&self, members: &[MemberRecord]) -> BytesMut {
         let mut out = BytesMut::new();
         for known in members {
@@ -337,13 +342,13 @@ impl DirectoryRecord {
     }
 }
 
-/// A history and its ancestors. A tool writes it in place of the identity file, without a directory id, so any member may start on a
-/// copy. Earlier releases take such a file for damaged, and replace it.
+/// A history and its ancestors. A tool writes it in place of the identity file. It has no directory id, so that any
+/// member may start on a copy of the directory. Earlier releases treat such a file as damaged, and replace it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lineage {
-    /// The history.
+    /// The identity of the history.
     pub set: SetId,
-    /// Where it has left earlier ones, the oldest first.
+    /// Where the history has forked from earlier histories, the oldest fork first.
     pub forks: Vec<Fork>,
 }
 
@@ -352,7 +357,7 @@ impl Lineage {
     #[must_use]
     pub fn fork(mut self, set: SetId, decree: Decree) -> Lineage {
         self.forks.push(Fork { parent: self.set, decree });
-        // A directory that has lost the end of its log has less in common with the older ones, too.
+        // If the directory has lost the end of its log, the new history shares less with the older ancestors too.
         self.forks.iter_mut().for_each(|fork| fork.decree = fork.decree.min(decree));
         Lineage { set, ..self }
     }

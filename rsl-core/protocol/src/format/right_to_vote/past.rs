@@ -8,25 +8,30 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::codec::Reader;
 use crate::wire::{DecodeError, ListHash};
 
-/// What a directory has taken part in. Its logs cannot tell that, because they may be lost or replaced.
+/// What a directory has participated in. Its logs cannot tell that, because they may be lost or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Past {
-    /// The last configuration in which it has accepted a log entry as a member, or 0.
+    /// The last configuration in which the directory has accepted a log entry as a member, or 0.
     pub voted_in: u32,
     /// The [entries](crate::wire::ListHash::entries) of the members of that configuration, in ascending order. Empty if unknown.
     pub list: Vec<u64>,
-    /// The decree and the ballot number of its newest entry when it became the beginning of a new set [V7-54].
+    /// The decree and the ballot number of the directory's newest entry when it became the beginning of a new
+    /// set [V7-54].
     pub founded_at: Option<(Decree, u32)>,
-    /// One of its listed members has had a history, so a majority of empty directories does not show that the set is new.
+    /// A member in the directory's list has had a history, so a majority of empty directories does not prove that the
+    /// set is new.
     pub has_met_history: bool,
     /// This file was found damaged, and the directory has not had the identity of a set since.
     pub has_lost_identity: bool,
-    /// Its logs and checkpoints were found deleted, and it has not had the right to vote since. So it may join another set [V7-55].
+    /// The logs and checkpoints were found deleted, and the directory has not had the right to vote since. So it may
+    /// join another set [V7-55].
     pub is_cleaned: bool,
-    /// Its set has used pipelining or was made by a tool, so it begins that again if it is founded with pipelining [V7-11].
+    /// The set has used pipelining or was made by a tool. So the directory resumes pipelining if a set is founded from
+    /// it with pipelining on [V7-11].
     pub resumes_pipelining: bool,
-    /// The number of the highest ballot that this library has logged here. `None` with pipelining, which excludes legacy [V7-48].
+    /// The number of the highest ballot that this library has logged in the directory. `None` with pipelining, because
+    /// no legacy program can run there then [V7-48].
     pub highest_ballot: Option<u32>,
     /// What the other members have announced when they were last heard. See [`features_of`](Self::features_of) [V7-56].
     pub releases: Vec<u32>,
@@ -46,8 +51,8 @@ impl Past {
         self.founded_at = Some((newest.decree, newest.ballot.id));
     }
 
-    /// Takes the newest entry of a directory that may vote. `works`: it participates in elections, so its list counts. Returns whether
-    /// there is something to store.
+    /// Records the newest entry of a directory that may vote. `works`: the replica participates in elections, so its
+    /// list of members counts. Returns whether anything has changed and has to be stored.
     pub fn note_vote(&mut self, newest: Position, configuration: &Configuration, works: bool) -> bool {
         let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);
         let is_first_vote = has_voted && self.voted_in != configuration.number;
@@ -55,7 +60,8 @@ impl Past {
             self.voted_in = configuration.number;
             self.list.clear();
         }
-        // The first list is recorded before the first vote, because the directory may promise already.
+        // The list of the first configuration is recorded before the first vote, because the directory may already give
+        // promises.
         let has_new_list = works && self.list.is_empty() && (has_voted || configuration.number == 1);
         if has_new_list {
             self.list = ListHash::entries(&configuration.members);
@@ -83,7 +89,7 @@ impl Past {
         self.highest_ballot.is_some() && self.releases.iter().any(|entry| entry.to_le_bytes()[0] == 0)
     }
 
-    /// Leaves room for `following` bytes.
+    /// Appends the encoded fields, and leaves room in the file for `following` more bytes.
     pub(super) fn put(&self, out: &mut BytesMut, following: usize) {
         let (decree, ballot) = self.founded_at.unwrap_or_default();
         let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
@@ -103,7 +109,7 @@ impl Past {
         out.put_u32_le(ballot);
         out.put_u64_le(list.len() as u64);
         list.iter().for_each(|entry| out.put_u64_le(*entry));
-        // Beside many members, the oldest hashes after the first have no room.
+        // With many members the file has no room for all hashes. The oldest ones are left out, except the very first.
         let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);
@@ -144,8 +150,9 @@ impl Past {
 }
 
 impl DirectoryRecord {
-    /// At a start: notes that an operator has prepared the directory as the beginning of a new set, and returns whether that is so.
-    /// ChangeReplicaSet changes nothing but the members in a checkpoint, and legacy's utility knows nothing of this file.
+    /// At a start: detects whether an operator has prepared the directory as the beginning of a new set, records that,
+    /// and returns it. This has to be inferred: `ChangeReplicaSet` changes only the members in a checkpoint, and the
+    /// legacy utility does not know this file.
     pub fn note_prepared(
         &mut self,
         newest: Position,

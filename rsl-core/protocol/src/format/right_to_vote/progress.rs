@@ -8,7 +8,7 @@ use crate::wire::codec::{Reader, put_ballot};
 
 /// The name of the file. Legacy replicas do not know it.
 pub const PROGRESS_FILE: &str = "progress.dat";
-/// The empty file with which an operator lets a directory vote that may have lost something.
+/// The empty file with which an operator lets a directory vote although it may have lost data.
 pub const VOUCH_FILE: &str = "vouched";
 
 const MAGIC: &[u8] = b"RSLPROG1";
@@ -23,7 +23,8 @@ pub struct Progress {
     pub chosen: Decree,
     /// The name of the newest log file with a record, if that is known.
     pub log: Option<Decree>,
-    /// The newest vote of a damaged log, if the damage was only before it. With that vote again, the log lacks none.
+    /// The newest vote of a damaged log, if all damage lay before that vote. Once the log holds that vote again, it
+    /// lacks no vote.
     pub newest: Option<Position>,
     /// The file was found damaged. It proves only that the directory has been in use.
     pub is_damaged: bool,
@@ -34,7 +35,7 @@ impl Progress {
     pub const DAMAGED: Progress =
         Progress { configuration: 0, chosen: Decree::ZERO, log: None, newest: None, is_damaged: true };
 
-    /// The same without the vote that completes the log, for a directory that has lost something more.
+    /// This progress without `newest`, for a directory that has lost more than its damaged log showed.
     #[must_use]
     pub const fn without_newest(self) -> Progress {
         Progress { newest: None, ..self }

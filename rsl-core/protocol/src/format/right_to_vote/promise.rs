@@ -38,7 +38,8 @@ impl Promise {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
     }
 
-    /// Like [`all_lost`](Self::all_lost), but the loss is older than this configuration, so the directory may vote there.
+    /// Like [`all_lost`](Self::all_lost), but the loss happened before `configuration` began, so the directory may vote
+    /// from that configuration on.
     pub fn lost_before(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
     }
@@ -48,7 +49,7 @@ impl Promise {
         Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }
 
-    /// The configuration, if `relearn` says that everything is missing.
+    /// The configuration in the mark, if `relearn` says that the directory may have lost anything.
     #[must_use]
     pub fn lost_in(relearn: Position) -> Option<u32> {
         (relearn.decree == Decree(u64::MAX)).then_some(relearn.ballot.id)
@@ -57,7 +58,8 @@ impl Promise {
     /// Combines two promises: the higher one of each field.
     #[must_use]
     pub fn merge(self, other: Promise) -> Promise {
-        // A later linked vote may have a lower decree, so both parts have to be learned again. The mark of a total loss has no vote.
+        // A later linked vote may have a lower decree, so the result has the highest decree and the highest ballot. The
+        // mark of a total loss names no vote, and overrides any position.
         let both = |a: Position, b: Position| match (Promise::lost_in(a), Promise::lost_in(b)) {
             (Some(_), None) => a,
             (None, Some(_)) => b,
