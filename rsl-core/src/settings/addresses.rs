@@ -10,21 +10,22 @@ use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
 use crate::types::{MemberId, MemberSet, Node};
 
-/// The members as files and messages may hold them. An application may have resolved the names itself, and the stand-in of an IPv6
-/// address means nothing outside this process.
+/// The members in the form that files and messages may hold. An application may have resolved the names itself, and the
+/// IPv4 stand-in for an IPv6 address means nothing outside this process.
 pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
     for node in &mut members.nodes {
         let IpAddr::V6(address) = real_ip(node.ip) else { continue };
         node.ip = Ipv4Addr::UNSPECIFIED;
         if node.host().is_empty() {
-            // Nothing else would tell where it is. The mark of a non-voting member stays at the end.
+            // The IPv6 address becomes the host name, because nothing else would say where the member is. The mark of a
+            // non-voting member stays at the end.
             node.host_name = [address.to_string().as_bytes(), &node.host_name].concat().into();
         }
     }
     members
 }
 
-/// Where a replica listens. Port 0 stands for that of its member.
+/// Where a replica listens. Port 0 stands for the port in the member's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) struct Listen(SocketAddr);
 
@@ -76,7 +77,8 @@ impl Setup {
         self.config.local_ip(&self.node)
     }
 
-    /// The addresses of the packet port and of the learn port. They keep their distance.
+    /// The addresses of the packet port and of the learn port. If `listen` moves the packet port, the learn port moves
+    /// by the same amount.
     pub(crate) fn listeners(&self) -> [SocketAddrV4; 2] {
         let port = self.config.listen.map(|Listen(address)| address.port()).filter(|port| *port != 0);
         let shift = port.map_or(0, |port| port.wrapping_sub(self.node.rsl_port));
@@ -84,7 +86,7 @@ impl Setup {
         ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
     }
 
-    /// Whether anybody on any network could take part, although no setting has asked for that.
+    /// Whether the replica listens on all addresses without TLS, although no setting has asked for all addresses.
     pub(crate) fn is_exposed(&self) -> bool {
         let is_chosen = self.config.listen.is_some() || self.config.listen_on_all;
         self.local_ip().is_unspecified() && !is_chosen && !self.tls.is_enabled()
@@ -99,7 +101,8 @@ impl Config {
             (Some(Listen(address)), _) => address.ip(),
             _ if self.listen_on_all => Ipv4Addr::UNSPECIFIED.into(),
             (None, Ok(IpAddr::V6(ip))) if node.ip.is_unspecified() => ip.into(),
-            // Another name may lead to loopback here, and to the network elsewhere.
+            // Only `localhost` counts as loopback. Another name may resolve to loopback here, and to a network address
+            // on other machines.
             _ if node.ip.is_unspecified() && host == "localhost" && !self.legacy_main_thread => {
                 Ipv4Addr::LOCALHOST.into()
             }

@@ -139,7 +139,7 @@ impl Config {
         let mut engine = self.legacy_parameters(node, version);
         engine.majority_timeout = self.majority_timeout;
         engine.steps_down_in_place = self.step_down_in_place;
-        // Retention keeps as many files on the disk anyway.
+        // The retention settings keep this much log on the disk anyway.
         engine.spare_logs = u64::from(self.max_logs).saturating_mul(self.max_log_len.as_bytes());
         engine.prefers_to_lead = self.preferred_primary == Some(node.id);
         engine.spreads_primaries = self.spread_primaries && self.preferred_primary.is_none();
@@ -152,7 +152,7 @@ impl Config {
         engine
     }
 
-    /// The part of them that drivers of earlier releases take.
+    /// The part of the engine's parameters that drivers of earlier releases take.
     #[must_use]
     pub const fn settings(&self, node: &Node, version: ProtocolVersion) -> Settings {
         Settings::of(&self.legacy_parameters(node, version))

@@ -10,7 +10,7 @@ macro_rules! optional {
     };
 }
 
-/// The group that a row names, or the one for all others.
+/// The group that a row names, or `Group::Tuning` if it names none.
 macro_rules! group {
     () => {
         Group::Tuning

@@ -1,4 +1,4 @@
-//! Settings from environment variables, and warnings about variables that name none.
+//! Settings from environment variables, and warnings about variables that name no setting.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use super::value::is_blank;
 use super::{ALL, Config, Setting, Setup};
 
-/// The variables of the library and the tool that are no settings.
+/// The variables of the library and the tool that are not settings.
 const OTHERS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
-/// Those of this project's builds and tests, beside all that begin with `RSL_TEST_` or end in `_DIR`.
+/// The variables of this project's builds and tests, in addition to all that begin with `RSL_TEST_` or end in `_DIR`.
 const OF_BUILDS: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
 
 /// A warning for each variable of this process that begins with `RSL_` and has no meaning.
@@ -17,7 +17,8 @@ pub fn unknown_variables() -> Vec<String> {
     std::env::vars_os().filter_map(|(name, _)| doubt(&name.to_string_lossy())).collect()
 }
 
-/// The warning never has the value, which may be a password under a misspelt name.
+/// The warning for a variable with an unknown name. It never shows the value, which may be a password under a misspelt
+/// name.
 fn doubt(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
     // With two underscores it is a key of a .NET configuration, such as `Rsl__Id`.
@@ -37,9 +38,9 @@ fn doubt(written: &str) -> Option<String> {
 }
 
 impl Setup {
-    /// Takes the settings that environment variables have, such as `RSL_ELECTION_DELAY`. An empty one counts as not set. One that
-    /// changes a value is logged, as a warning if the program has chosen that value. One with an unknown name or a wrong value is
-    /// logged and ignored.
+    /// Takes settings from environment variables, such as `RSL_ELECTION_DELAY`. An empty variable counts as not set. A
+    /// variable that changes a value is logged, as a warning if the program has chosen that value. A variable with an
+    /// unknown name or a wrong value is logged and ignored.
     ///
     /// The start reads the variables for TLS, and fails if their values are wrong. It ignores them with a warning if the program turns
     /// TLS on itself, by a call or by a setting, or has set the same setting.
@@ -66,7 +67,7 @@ impl Setup {
             if old == new {
                 continue;
             }
-            // A variable that was left over, or is meant for another program, must not change a service unseen.
+            // A variable that was left over, or is meant for another program, must not change a service unnoticed.
             if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
                 tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
             } else {

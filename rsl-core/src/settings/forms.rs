@@ -18,7 +18,7 @@ pub struct Address {
     pub port: u16,
     /// The learn port, if it was written.
     pub learn_port: Option<u16>,
-    /// The name or the IPv6 address, for which the formats have no field of its own. It may end in [`NON_VOTING`].
+    /// The host name, or the IPv6 address, because the formats have no field for IPv6. It may end in [`NON_VOTING`].
     pub host_name: Option<String>,
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn address_of(node: &Node) -> String {
     }
 }
 
-/// In one spelling, so that two entries on the same machine can be compared.
+/// The host of `node` in a canonical spelling, so that two entries on the same machine compare as equal.
 fn host_of(node: &Node) -> String {
     match String::from_utf8_lossy(node.host()).to_lowercase() {
         name if name.is_empty() || !node.ip.is_unspecified() => node.ip.to_string(),
@@ -127,8 +127,8 @@ pub fn unquoted(text: &str) -> &str {
     })
 }
 
-/// Splits a list at commas, semicolons, spaces and line ends. Spaces beside one of `joints` are dropped. A member id may have spaces, so
-/// a word that is not `is_whole` takes the next word of its line too.
+/// Splits a list at commas, semicolons, spaces and line ends. Spaces next to a character of `joints` are dropped. A
+/// member id may contain spaces, so an item for which `is_whole` is false also takes the next word of its line.
 #[must_use]
 pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();

@@ -32,7 +32,7 @@ use value::{Bad, OFF, Range, Value, is_among, is_blank};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Group {
-    /// The ten that a service may need.
+    /// The ten settings that a service is most likely to need.
     First,
     /// Encryption, and which peers are accepted.
     Tls,
@@ -63,7 +63,7 @@ pub struct Setting {
     pub other_name: Option<&'static str>,
     /// What a value looks like.
     pub form: &'static str,
-    /// The value that a flag without one stands for.
+    /// The value that the setting takes when it is given as a flag without a value.
     pub alone: Option<&'static str>,
     /// Where the manual lists it.
     pub group: Group,
@@ -82,7 +82,7 @@ pub(crate) fn letters(name: &str) -> String {
 }
 
 impl Setting {
-    /// What it does, without the references to the specification.
+    /// What the setting does, without the references to the specification.
     #[must_use]
     pub fn about(&self) -> String {
         let mut parts = self.about.trim().split(" [");
@@ -96,7 +96,7 @@ impl Setting {
         format!("RSL_{}", self.name.to_uppercase())
     }
 
-    /// Whether it is a number that zero turns off, which is then its default.
+    /// Whether the setting is a number that zero turns off. Zero is then also its default.
     fn is_off_at_zero(&self) -> bool {
         self.default.split(' ').next() == Some("0")
     }
@@ -128,7 +128,7 @@ pub(crate) fn parse<T: Value>(text: &str) -> Result<T, String> {
 }
 
 impl Config {
-    /// Sets the setting `name`. Errors call it `spelled`.
+    /// Sets the setting `name`. Errors name the setting as `spelled`.
     fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];

@@ -5,14 +5,16 @@ use std::time::Duration;
 use super::table::Row;
 use super::{ALL, Config, Setting};
 
-/// The settings that hold a default for new services, one bit for each row of the table. Nobody has chosen these.
+/// The settings that hold a default for new services, one bit for each row of the table. The program has not chosen
+/// these values.
 #[derive(Clone, Copy, Debug, Default, Eq)]
 pub(super) struct NewDefaults(u128);
 
 const _: () = assert!(ALL.len() <= u128::BITS as usize);
 
-/// The defaults of new services that make writes and fail-overs faster and ask nothing new of any callback. A setting that is added
-/// to the table stays out until somebody has checked that. Version 7 stays out because there is no way back from it.
+/// The defaults of new services that make writes and fail-overs faster, and ask nothing new of any callback. A new
+/// setting joins this list only when somebody has checked both conditions. Protocol version 7 is not in the list,
+/// because a set cannot return from it.
 pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::new_leader_grace_period,
     Row::heartbeat_interval,
@@ -37,8 +39,8 @@ impl NewDefaults {
 }
 
 impl Config {
-    /// Takes the defaults of new services for the wanted settings. A value that differs from the default of ported services was
-    /// chosen, and stays.
+    /// Takes the defaults of new services for the settings that `is_wanted` selects. A value that differs from the
+    /// default of ported services was chosen by the program, and stays.
     pub(super) fn for_new_service(&mut self, is_wanted: impl Fn(&Setting) -> bool) {
         for (row, setting) in ALL.iter().enumerate().filter(|(_, setting)| is_wanted(setting)) {
             let Some(value) = setting.for_new_services else { continue };
@@ -69,7 +71,8 @@ impl Config {
         self.keep_own_election_delay();
     }
 
-    /// Fast fail-over does not wait for the election delay, and a program with a delay of its own may build leases on that.
+    /// Turns the default of `fast_failover` off if the program has set its own election delay. Such a program may build
+    /// leases on that delay, and fast fail-over does not wait for it.
     const fn keep_own_election_delay(&mut self) {
         if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
             self.fast_failover = false;
@@ -81,8 +84,8 @@ impl Config {
         self.new_defaults.contains(Row::fast_failover)
     }
 
-    /// The longest pause between two votes. Without fast fail-over they may be the only signs of a primary, so the default of new
-    /// services must not outlast a short election delay.
+    /// The longest pause between two votes. Without fast fail-over, votes may be the only sign that a primary lives. So
+    /// the default of new services is cut to a third of a short election delay.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
         let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {
@@ -91,7 +94,8 @@ impl Config {
         }
     }
 
-    /// That pause, once the program has changed the election delay of the running replica.
+    /// The result of `heartbeat_interval_in_use` after the program has changed the election delay of the running
+    /// replica.
     pub(crate) fn heartbeat_interval_with_delay(&self, election_delay: Duration) -> Duration {
         let mut changed = Config { election_delay, ..self.clone() };
         changed.note_choice(Row::election_delay as usize);

@@ -39,14 +39,14 @@ pub struct Setup {
     /// A journal of this replica alone, and the disk that holds it.
     pub(crate) own_journal: Option<(FileSystem, PathBuf)>,
     pub(crate) lanes: Option<Arc<dyn Lanes>>,
-    /// For tests: other trunks and another disk than those of the runtime.
+    /// For tests: trunks that replace those of the runtime. `disk` replaces the runtime's disk in the same way.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) disk: Option<FileSystem>,
     /// For tests: the members that this one does not hear.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
-    /// For the C ABI: the number of the callback that takes its log entries.
+    /// For the C ABI: the number of the callback that receives this replica's diagnostic log.
     pub(crate) log: Option<u32>,
-    /// For the C ABI: times the callbacks that complete calls.
+    /// For the C ABI: measures the time of the callbacks that complete calls.
     pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
 }
 
@@ -98,7 +98,8 @@ impl Setup {
         Setup::new(config, ProtocolVersion::V6, node)
     }
 
-    /// The process may change its working directory while the replica runs [HARD-399].
+    /// Makes the paths absolute, because the process may change its working directory while the replica
+    /// runs [HARD-399].
     pub(crate) fn with_absolute_paths(mut self) -> Setup {
         self.given_dir.clone_from(&self.config.working_dir);
         let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
@@ -116,7 +117,8 @@ impl Setup {
         self
     }
 
-    /// For the C ABI and `rsl`: takes the default of new services for every setting that has that of ported ones.
+    /// For the C ABI and `rsl`: takes the default of new services for every setting that still has the default of
+    /// ported services.
     #[doc(hidden)]
     #[must_use]
     pub fn with_new_service_defaults(mut self) -> Setup {
@@ -142,7 +144,7 @@ impl Setup {
         self.config.has_new_default(Row::reload_in_place as usize)
     }
 
-    /// Full queues leave half of a limited address space free [DEC-16].
+    /// Lowers `queue_limit`, so that full queues leave half of a limited address space free [DEC-16].
     fn within_memory(mut self) -> Setup {
         let most = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
         self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(most));
@@ -226,8 +228,8 @@ impl Setup {
         self
     }
 
-    /// For tests in one process, whose replicas have no trunks between them: this one uses trunks as if it ran in another process,
-    /// among many.
+    /// For tests: replicas in one process normally have no trunks between them. This call makes the replica use trunks
+    /// as if it ran in another process with many replicas.
     #[doc(hidden)]
     #[must_use]
     pub fn trunks_of_another_process(mut self) -> Setup {

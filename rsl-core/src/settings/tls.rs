@@ -65,14 +65,14 @@ impl Value for Source {
     }
 }
 
-/// The items of a list, of which there must be one.
+/// The items of a list. An empty list is an error.
 fn items(text: &str, separators: &[char]) -> Result<Vec<String>, Bad> {
     let items = text.split(separators).map(str::trim).filter(|item| !item.is_empty());
     Some(items.map(str::to_owned).collect::<Vec<_>>()).filter(|items| !items.is_empty()).ok_or(Bad::Form)
 }
 
 impl Setting {
-    /// Whether it configures TLS itself, so that the tool needs it as a replica does.
+    /// Whether the setting configures TLS itself, so that the `rsl` tool needs it just as a replica does.
     #[doc(hidden)]
     #[must_use]
     pub fn is_for_tls(&self) -> bool {
@@ -80,7 +80,7 @@ impl Setting {
     }
 }
 
-/// For the tool: turns `tls` on as these settings say. Of two with the same name, the later one counts.
+/// For the `rsl` tool: turns `tls` on as these settings say. Of two settings with the same name, the later one counts.
 ///
 /// # Errors
 /// When a value is wrong, the settings do not fit together, or no certificate fits them.
@@ -106,7 +106,8 @@ impl Setup {
         Ok(self)
     }
 
-    /// A variable that was left over, or is meant for the tool, must not replace or weaken what the program has chosen.
+    /// Applies the environment variables for TLS. A variable that was left over, or is meant for the tool, must not
+    /// replace or weaken what the program has chosen.
     fn take_tls_variables(&mut self) -> Result<(), ConfigError> {
         let has_own = self.tls.is_enabled() || self.tls.is_refusing() || self.config.accepts_somebody();
         for (row, text) in std::mem::take(&mut self.tls_variables) {
@@ -127,7 +128,8 @@ impl Config {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }
 
-    /// Incomplete settings are an error: whoever has given them expects TLS, and must not get plain text.
+    /// Whether the settings turn TLS on. Incomplete settings are an error: whoever has given them expects TLS, and must
+    /// not get plain text.
     fn asks_for_tls(&self) -> Result<bool, ConfigError> {
         let accepts_somebody = self.accepts_somebody();
         let has_others = self.tls_certificates.is_some()

@@ -55,7 +55,7 @@ pub(super) type Range = Option<(&'static str, &'static str)>;
 #[derive(Debug)]
 pub(crate) enum Bad {
     Form,
-    /// It is a number outside of what this text allows.
+    /// The value is a number outside the allowed range, which the string describes.
     Range(String),
 }
 
@@ -66,7 +66,7 @@ pub(super) const OFF: &[&str] = &["off", "false", "no"];
 pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     /// What a value looks like.
     const FORM: &str;
-    /// The value that a flag without one stands for.
+    /// The value that the setting takes when it is given as a flag without a value.
     const ALONE: Option<&str> = None;
     /// The words that mean "not set" where the value is optional.
     const UNSET: &[&str] = OFF;
@@ -92,12 +92,12 @@ pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     }
 }
 
-/// A value of the table.
+/// Parses a default or a limit from the table of settings.
 pub(super) fn declared<T: Value>(text: &str) -> T {
     T::read(text.as_ref()).ok().flatten().expect("the table has valid values")
 }
 
-/// The error has the value and both limits.
+/// Checks that `value` is within `range`. The error has the value and both limits.
 pub(super) fn within<T: Value>(value: &T, range: Range) -> Result<(), [String; 3]> {
     let Some((low, high)) = range.map(|(low, high)| (declared::<T>(low), declared::<T>(high))) else {
         return Ok(());
@@ -170,7 +170,7 @@ impl Value for u32 {
 impl Value for bool {
     const FORM: &str = "on or off";
     const ALONE: Option<&str> = Some("on");
-    // Off is a value of its own here.
+    // "off" differs from "not set", which takes the default.
     const UNSET: &[&str] = &[];
 
     fn parse(text: &str) -> Result<Option<bool>, Bad> {
@@ -182,7 +182,7 @@ impl Value for bool {
     }
 }
 
-/// A device.
+/// The name of a device.
 impl Value for String {
     const FORM: &str = "a name";
     const ALONE: Option<&str> = Some("auto");
@@ -205,7 +205,7 @@ impl Value for PathBuf {
     }
 }
 
-/// Processors.
+/// A list of processors.
 impl Value for Vec<usize> {
     const FORM: &str = "a list of processors, such as 2,3, or any";
     const ALONE: Option<&str> = Some("any");

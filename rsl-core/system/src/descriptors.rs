@@ -1,5 +1,5 @@
-//! The descriptors of the library among those of the service: a child of `fork` must not keep them, and none may take the place of a
-//! standard stream.
+//! The library's file descriptors share a process with those of the service. A child of `fork` must not keep them, and
+//! none of them may take the number of a standard stream.
 
 #[cfg(unix)]
 pub use unix::{NotInherited, fill_standard_streams, for_each_not_inherited, placeholder};
@@ -11,13 +11,15 @@ mod unix {
     use std::os::fd::{AsRawFd, IntoRawFd as _, RawFd};
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// One bit for each descriptor, up to Linux's usual limit. A child of `fork` may neither lock nor allocate.
+    /// One bit for each descriptor, up to Linux's usual limit. It is a fixed array of atomics, because a child of
+    /// `fork` may neither lock nor allocate.
     static NOT_INHERITED: [AtomicU64; 1 << 14] = [const { AtomicU64::new(0) }; 1 << 14];
 
-    /// While this exists, [`for_each_not_inherited`] names a descriptor. It must be dropped before the descriptor is closed.
+    /// Marks a descriptor, so that [`for_each_not_inherited`] reports it. The mark must be dropped before the
+    /// descriptor is closed.
     ///
-    /// A child that kept a lock or a listener would prevent the restart of its dead parent, and one that kept a connection would hide
-    /// that death from the peer.
+    /// A child that kept a lock or a listener would prevent the restart of its dead parent. A child that kept a
+    /// connection would hide that death from the peer.
     #[derive(Debug)]
     pub struct NotInherited(usize);
 
@@ -51,7 +53,7 @@ mod unix {
         }
     }
 
-    /// A descriptor that cannot be written. A `chroot` may have no `/dev`.
+    /// Opens a descriptor that cannot be written. It falls back to `/`, because a `chroot` may have no `/dev`.
     pub fn placeholder() -> io::Result<File> {
         File::open("/dev/null").or_else(|_| File::open("/"))
     }
@@ -79,7 +81,7 @@ impl NotInherited {
     }
 }
 
-/// Windows does not give the handle of a closed stream to whatever prints.
+/// Does nothing: on Windows, a new file cannot take the place of a closed standard stream.
 #[cfg(not(unix))]
 pub const fn fill_standard_streams() {}
 

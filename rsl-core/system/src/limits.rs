@@ -1,5 +1,5 @@
-//! What the system lets this process have: open files, threads and memory. Raised where it may be, kept free for the replica's
-//! own files, and named in every error that comes of it.
+//! The system's limits for this process: open files, threads and memory. This module raises a limit where it may, keeps
+//! descriptors free for the replica's own files, and names the limit in every error that it causes.
 
 use std::fs::File;
 use std::io;
@@ -12,11 +12,11 @@ use crate::descriptors;
 /// limit would then stay at 256.
 #[cfg(unix)]
 const FILES_WANTED: u64 = if cfg!(target_os = "macos") { 10_240 } else { 1 << 16 };
-/// Below this a replica with a few peers, clients and logs may run out of them.
+/// With a lower limit, a replica with a few peers, clients and logs may run out of descriptors.
 #[cfg(unix)]
 const FEW_FILES: u64 = 256;
 
-/// How many files this process may have open; `None` = as many as it likes, or the system does not tell.
+/// How many files this process may have open. `None` if there is no limit, or the system does not tell.
 #[cfg(unix)]
 fn open_files() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
@@ -35,11 +35,12 @@ pub const fn memory() -> Option<u64> {
     None
 }
 
-/// Descriptors that are held back, so that a log, a checkpoint or a peer's connection can be opened when all others are in
-/// use, whoever uses them: strangers, the application's clients [HARD-103].
+/// Descriptors that are held back, so that a log, a checkpoint or a peer's connection can be opened even when strangers
+/// or the application's clients use all other descriptors [HARD-103].
 static RESERVE: Reserve = Reserve(Mutex::new(Vec::new()));
 
-/// Opens a file or a socket that the replica cannot do without; gives a descriptor of the reserve for it where there is no other.
+/// Opens a file or a socket that the replica cannot do without. If no descriptor is free, releases one from the
+/// reserve.
 pub fn open_reserved<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     descriptors::fill_standard_streams();
     RESERVE.open(open).map_err(explain)
@@ -55,21 +56,21 @@ const NO_FILES: [i32; 2] = [libc::EMFILE, libc::ENFILE];
 #[cfg(not(unix))]
 const NO_FILES: [i32; 0] = [];
 
-/// Open files that stand for descriptors.
+/// Placeholder files, each of which holds one descriptor.
 struct Reserve(Mutex<Vec<File>>);
 
 impl Reserve {
     fn open<T>(&self, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match open() {
-                // Somebody else may be quicker, so one may not be enough.
+                // Another thread may take the released descriptor first, so releasing one may not be enough.
                 Err(error) if is_exhausted(&error) && self.0.lock().pop().is_some() => {}
                 result => return result,
             }
         }
     }
 
-    /// Takes up to `count` descriptors; whether it has as many.
+    /// Fills the reserve up to `count` descriptors. Returns whether it now holds that many.
     #[cfg(unix)]
     fn fill(&self, count: usize) -> bool {
         let mut held = self.0.lock();
@@ -89,8 +90,8 @@ fn reserved() -> usize {
     open_files().map_or(0, |limit| usize::try_from(limit / 12).unwrap_or(0).min(16))
 }
 
-/// Raises the limit of open files as far as this process may. One that stays low is named, so that it is known before a
-/// replica ends for want of a descriptor [HARD-103].
+/// Raises the limit of open files as far as this process may. Warns if the limit stays low, so that the operator knows
+/// before a replica ends for lack of a descriptor [HARD-103].
 #[cfg(unix)]
 pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -120,9 +121,9 @@ pub const fn raise_open_files() {}
 #[cfg(unix)]
 const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
 
-/// Whether `socket` took one of the last descriptors, which are kept for logs, checkpoints and members: a quarter of all,
-/// 256 at most, or the reserve is not whole [HARD-103]. The system gives out the lowest free number, so a high one says that all
-/// below are in use.
+/// Whether `socket` took one of the last descriptors, which are kept for logs, checkpoints and members. Those are the
+/// last quarter of the limit, but at most 256. Descriptors are also scarce while the reserve cannot be filled. The
+/// system gives out the lowest free number, so a high number means that all lower ones are in use [HARD-103].
 #[cfg(unix)]
 pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
@@ -135,7 +136,7 @@ pub const fn is_scarce<T>(_socket: &T) -> bool {
     false
 }
 
-/// The error with the limit that it comes from, if it is one of open files.
+/// Adds the limit of open files to an error that this limit has caused.
 #[cfg(unix)]
 pub fn explain(error: io::Error) -> io::Error {
     let why = match error.raw_os_error() {
@@ -149,13 +150,13 @@ pub fn explain(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {why}"))
 }
 
-/// The error with the limit that it comes from.
+/// Returns the error unchanged: this system has no limit to name.
 #[cfg(not(unix))]
 pub fn explain(error: io::Error) -> io::Error {
     error
 }
 
-/// The error of a thread that was not created, with the limit that it comes from.
+/// Adds the limit of threads to an error of thread creation that this limit has caused.
 #[cfg(unix)]
 pub fn explain_thread(error: io::Error) -> io::Error {
     if error.raw_os_error() != Some(libc::EAGAIN) {

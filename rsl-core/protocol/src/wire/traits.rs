@@ -8,8 +8,8 @@ pub struct MessageTraits {
     /// The message answers another one. Only answers may arrive on a connection that the receiver opened; a legacy replica
     /// drops every other message there, too [WIRE-10] [PROTO-35].
     pub is_answer: bool,
-    /// It speaks for a member of the current configuration: the receiver drops it if the sender is none, and a failed peer
-    /// that sends it is healthy again [WIRE-29] [WIRE-102].
+    /// The message must come from a member of the current configuration. The receiver drops it if the sender is not a
+    /// member, and regards a failed peer that sends it as healthy again [WIRE-29] [WIRE-102].
     pub is_from_member: bool,
     /// It asks for a promise or a vote, or refuses one. Its ballot must be plausible, because it becomes the highest known
     /// one [HARD-306].
@@ -31,10 +31,11 @@ const NONE: MessageTraits = MessageTraits {
 /// An answer that tells what a member has accepted or promised.
 const VOTER_ANSWER: MessageTraits =
     MessageTraits { is_answer: true, is_from_member: true, waits_for_log: true, ..NONE };
-/// A query that tells nothing that a restart could forget.
+/// A query that reports nothing that a restart could forget, and so does not wait for the log.
 pub(super) const PROMPT_QUERY: MessageTraits =
     MessageTraits { waits_for_log: false, ..MessageId::StatusQuery.traits() };
-/// On a packet connection it also names what is not durable yet [V7-29].
+/// The answer to an inquiry waits for the log, because on a packet connection it also names what is not durable
+/// yet [V7-29].
 pub(super) const INQUIRY_RESPONSE: MessageTraits =
     MessageTraits { waits_for_log: true, ..MessageId::StatusResponse.traits() };
 /// A parcel that leaves at once, on the sender's own connection.
@@ -70,7 +71,7 @@ impl MessageId {
 }
 
 impl Message {
-    /// What holds for the envelope. [`Kind::traits`](super::Kind::traits) knows the message inside.
+    /// The traits of the envelope. [`Kind::traits`](super::Kind::traits) gives those of the message inside.
     #[must_use]
     pub const fn traits(&self) -> MessageTraits {
         self.id().traits()

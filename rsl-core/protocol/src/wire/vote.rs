@@ -259,7 +259,7 @@ impl Vote {
         self.0.link
     }
 
-    /// Whether the vote may have been proposed before the one before it was chosen.
+    /// Whether the vote may have been proposed while its predecessor was not chosen yet.
     #[must_use]
     pub fn is_linked(&self) -> bool {
         matches!(self.0.link, Some(Link::After(_)))
@@ -271,8 +271,8 @@ impl Vote {
         self.0.link == Some(Link::to(before))
     }
 
-    /// Whether this linked vote may follow `last` in a log. That is the vote which it names, or one with the same value under
-    /// another ballot, which the log's owner had passed [V7-21].
+    /// Whether this linked vote may follow `last` in a log. `last` is either the vote that the link names, or a vote
+    /// with the same value under another ballot that the log's owner had already passed [V7-21].
     pub fn may_follow(&self, last: &Vote) -> bool {
         self.is_linked_to(last) || last.ballot() <= self.ballot() || self.chosen_before() == last.decree()
     }
@@ -311,7 +311,7 @@ impl Vote {
         self.request_slices_after(0, 0)
     }
 
-    /// The same without the first `count` requests, which must have `len` bytes together. Skipping them takes no time.
+    /// The requests after the first `count`, which must have `len` bytes together. Skipping them takes constant time.
     pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.0.encoded[self.0.requests_at + 4 * count + len..];
         std::iter::from_fn(move || {

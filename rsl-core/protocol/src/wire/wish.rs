@@ -1,7 +1,7 @@
-//! The members that an operator wants, and what keeps a set from having them [V7-56].
+//! The members that an operator wants, called a *wish*, and what keeps a set from having them [V7-56].
 //!
-//! A configuration that is on the way to other members names them at the end of its cookie. So the wish is committed, copied and
-//! replaced together with the members, and needs no record of its own.
+//! A configuration on the way to the wanted members lists them at the end of its cookie. So the wish is committed,
+//! copied and replaced together with the members, and needs no record of its own.
 
 use std::fmt;
 
@@ -16,7 +16,8 @@ const MAGIC: &[u8; 8] = b"RSLWISH1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 
 impl MemberSet {
-    /// These members as the configuration `number`, with a wish for others. `None` if the cookie has no room for that.
+    /// These members as the configuration `number`, with `wanted` recorded in the cookie. `None` if the cookie has no
+    /// room for that list.
     #[must_use]
     pub fn with_wish(&self, number: u32, wanted: &[Node]) -> Option<MemberSet> {
         self.with_wish_from(number, wanted, self)
@@ -33,26 +34,29 @@ impl MemberSet {
             .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
     }
 
-    /// These members with the cookie of the application alone. `None` if the cookie has nothing else.
+    /// These members with only the application's part of the cookie. `None` if the cookie holds no wish.
     #[must_use]
     pub fn without_wish(&self) -> Option<MemberSet> {
         let (cookie, ..) = self.split_cookie()?;
         Some(MemberSet { nodes: self.nodes.clone(), cookie })
     }
 
-    /// The members that an operator gives to a tool. They keep the application's cookie, and end what the old set has wanted.
+    /// The set that a tool makes from the operator's `nodes`. It keeps the application's cookie, and drops the wish of
+    /// the old set.
     #[must_use]
     pub fn succeeded_by(&self, nodes: Vec<Node>) -> MemberSet {
         MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
     }
 
-    /// The wanted members, if these are the configuration `number`. A wish is void when a tool has put the cookie elsewhere.
+    /// The wanted members, if this set is the configuration `number`. A wish is void if a tool has copied the cookie
+    /// into another configuration.
     #[must_use]
     pub fn wish(&self, number: u32) -> Option<MemberSet> {
         self.read_wish(number).map(|(wanted, _)| wanted)
     }
 
-    /// These members without those that their [wish](Self::wish) has added. Release 1.1.0 does not note that, so all stay.
+    /// These members without those that the [wish](Self::wish) has added. Release 1.1.0 does not record the added
+    /// members, so all members stay if that release wrote the wish.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, added) = self.read_wish(number)?;
@@ -76,7 +80,8 @@ impl MemberSet {
         Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
     }
 
-    /// It covers only the ids, because version 3 does not carry every port.
+    /// A checksum that ties a wish to its configuration. Of the members it covers only the ids, because version 3 does
+    /// not carry every port.
     fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
         let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
         checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())
@@ -133,11 +138,11 @@ pub enum Obstacle {
     CatchUp(Vec<MemberId>),
     /// Without these members, which do not follow the primary, the new voters are no majority.
     NoMajority(Vec<MemberId>),
-    /// These members do not know non-voting ones.
+    /// These members run a release that does not support non-voting members.
     EarlierRelease(Vec<MemberId>),
-    /// This primary knows no wishes.
+    /// This primary runs a release that does not support wishes.
     EarlierPrimary(MemberId),
-    /// A later wish, or a forced change, has taken its place.
+    /// A later wish, or a forced change, has replaced this wish.
     Replaced,
     /// These members follow the primary, but none of them is in touch with a majority of the new voters.
     Apart(Vec<MemberId>),

@@ -1,6 +1,6 @@
-//! Threads that many replicas of a process share: each waits for the sockets of all its clients at once.
+//! Threads that many replicas of a process share. Each thread waits for the sockets of all its clients at once.
 //!
-//! Without it, every replica has threads of its own, and a thousand replicas have thousands.
+//! Without event loops, every replica has threads of its own, and a thousand replicas have thousands of threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,8 +20,9 @@ const WAKER: Token = Token(0);
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
 /// The number of events that are taken from the system at once.
 const EVENTS: usize = 1024;
-/// [`Turn::About`]: turns that are further away than the first value of a pair wait until a multiple of the second one. Clients
-/// that do little, such as a heartbeat, then do it together. One at a time costs a wake-up and a sync for each.
+/// The rounding of [`Turn::About`]: a turn that is further away than the first value of a pair waits until a multiple
+/// of the second value. Clients with little work, such as a heartbeat, then do that work together. Otherwise each
+/// client would cost a wake-up and a sync.
 const ROUNDED: [(Duration, Duration); 2] = [
     (Duration::from_secs(1), Duration::from_millis(100)),
     (Duration::from_millis(100), Duration::from_millis(20)),
@@ -52,7 +53,7 @@ pub trait Client: Send {
 pub enum Turn {
     /// Another turn after this time, or earlier if a socket is ready or the client is woken.
     Within(Option<Duration>),
-    /// The same, but a turn that is far away may come a little later, together with those of other clients.
+    /// Like `Within`, but a turn that is far away may come a little later, together with the turns of other clients.
     About(Option<Duration>),
     /// No further turn. The client is dropped.
     End,
@@ -94,7 +95,7 @@ impl EventLoops {
             let unattended = event_loop.unattended.lock();
             if unattended.is_none() {
                 event_loop.dismissed.store(true, Ordering::SeqCst);
-                // The caller tries again.
+                // An error does no harm, because the caller calls `dismiss` again.
                 let _ = event_loop.waker.wake();
             }
         }
@@ -116,7 +117,7 @@ struct EventLoop {
     next: AtomicUsize,
     /// Whether the thread should end if it has no client.
     dismissed: AtomicBool,
-    /// What the next thread needs, while there is none.
+    /// The `Poll` for the loop's next thread, while no thread runs.
     unattended: Mutex<Option<Poll>>,
 }
 
@@ -156,7 +157,8 @@ impl Place {
         &self.event_loop.registry
     }
 
-    /// The first token of this client. All that follow are its own, too.
+    /// The first token of this client. The client also owns the following tokens that differ only in the lowest
+    /// `CLIENT_BITS` bits.
     pub const fn first_token(&self) -> usize {
         self.number << CLIENT_BITS
     }
@@ -190,7 +192,8 @@ impl Inbox {
 struct Hosted {
     client: Box<dyn Client>,
     wakes_at: Option<Instant>,
-    /// Its entry in the timers, at `wakes_at` or earlier. A busy client postpones its turn thousands of times before that.
+    /// The client's entry in the timers, at `wakes_at` or earlier. The entry is not moved when the turn is postponed,
+    /// because a busy client postpones its turn thousands of times before the timer expires.
     timer: Option<Instant>,
 }
 
@@ -238,7 +241,8 @@ impl EventLoop {
         if self.unattended.lock().is_none() {
             return Ok(());
         }
-        // Of two threads that start at once, the second one finds nothing.
+        // Two callers may each start a thread at once. That is harmless: the second thread finds the `Poll` taken, and
+        // ends.
         let event_loop = Arc::clone(self);
         self.threads.start(std::thread::Builder::new().name("rsl loops".to_owned()), move || {
             let poll = event_loop.unattended.lock().take();
@@ -255,7 +259,8 @@ impl EventLoop {
             if clients.all.is_empty()
                 && (self.dismissed.swap(false, Ordering::SeqCst) || self.threads.is_closed())
             {
-                // Whoever fills the inbox from now on finds the loop unattended.
+                // Under this lock, whoever fills the inbox from now on finds the loop without a thread, and starts a
+                // new one.
                 let mut unattended = self.unattended.lock();
                 if self.inbox.lock().is_empty() {
                     *unattended = Some(poll);

@@ -1,4 +1,4 @@
-//! Threads that the replicas of a runtime share, so that a thousand of them need no thousands of threads.
+//! Threads that the replicas of a runtime share, so that a thousand replicas do not need thousands of threads.
 //!
 //! | file | job |
 //! |---|---|
@@ -32,7 +32,8 @@ pub fn become_loop_thread() {
     IS_LOOP.set(true);
 }
 
-/// Runs `body` on the thread of a loop that another thread takes over if need be. So `body` may wait for that loop.
+/// Runs `body` as if this were not a loop thread. Another thread must be able to take over the loop meanwhile, so that
+/// `body` may wait for that loop.
 pub fn beside_loop<T>(body: impl FnOnce() -> T) -> T {
     let was_loop = IS_LOOP.replace(false);
     let result = body();
@@ -40,7 +41,7 @@ pub fn beside_loop<T>(body: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Whether this thread runs the loop of a replica, and so must not wait for one.
+/// Whether this thread runs the loop of a replica, and so must not wait for any replica.
 pub fn is_loop_thread() -> bool {
     IS_LOOP.get()
 }

@@ -19,8 +19,8 @@ pub enum Next<T> {
     End,
 }
 
-/// Wakes whoever takes work from a queue: threads of its own, which wait here, or tasks of the [`Workers`](super::Workers),
-/// which return in the meantime.
+/// Wakes whoever takes work from a queue: either the queue's own threads, which wait here, or tasks of the
+/// [`Workers`](super::Workers), which return while there is no work.
 #[derive(Debug, Default)]
 pub struct Signal {
     changed: Condvar,
@@ -49,7 +49,7 @@ impl Signal {
     /// Wakes one thread or task.
     pub fn notify_one(&self) {
         match self.tasks.get() {
-            // A task that runs already looks into the queue once more.
+            // A task that is already running checks the queue once more.
             Some(tasks) => {
                 tasks.iter().any(Task::wake);
             }

@@ -16,14 +16,15 @@ pub struct Threads {
 impl Threads {
     /// Starts a thread that [`join_finished`](Self::join_finished) knows.
     pub fn start(&self, builder: Builder, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        // A new thread may end and be waited for before this one continues.
+        // The lock is taken first: the new thread may end, and be waited for, before the calling thread has recorded
+        // it.
         let mut started = self.started.lock();
         started.retain(|thread| !thread.is_finished());
         started.push(builder.spawn(body)?);
         Ok(())
     }
 
-    /// Joins the threads whose work is done. Returns the names of the others, without the calling one.
+    /// Joins the threads that have finished. Returns the names of the remaining threads, except the calling thread.
     pub fn join_finished(&self) -> Vec<String> {
         let mut started = self.started.lock();
         let finished: Vec<_> = started.extract_if(.., |thread| thread.is_finished()).collect();
@@ -36,7 +37,7 @@ impl Threads {
         left
     }
 
-    /// From now on, a thread that runs out of work ends. Those that sleep already have to be dismissed once.
+    /// From now on, a thread that runs out of work ends. Threads that are already asleep have to be dismissed once.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
     }

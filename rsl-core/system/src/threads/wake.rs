@@ -14,9 +14,9 @@ thread_local! {
     static LATER: RefCell<Option<Vec<Arc<dyn Sleeper>>>> = const { RefCell::new(None) };
 }
 
-/// Wakes `sleeper`, within [`wake_together`] at its end.
+/// Wakes `sleeper`: at once, or at the end of the enclosing [`wake_together`].
 pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
-    // The list is gone when a destructor of the application calls while the process exits.
+    // The thread-local list is already destroyed if a destructor of the application calls this while the process exits.
     let is_later = LATER.try_with(|later| {
         let Some(later) = &mut *later.borrow_mut() else { return false };
         if !later.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(sleeper))) {
@@ -32,7 +32,7 @@ pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
 /// Runs `body`, which gives work to other threads, and wakes them afterwards: a thread that is woken for the first piece of
 /// work often sleeps again before the second one comes.
 pub fn wake_together(body: impl FnOnce()) {
-    /// Wakes them after a panic as well.
+    /// Wakes the sleepers when it is dropped, so also after a panic.
     struct Woken;
     impl Drop for Woken {
         fn drop(&mut self) {

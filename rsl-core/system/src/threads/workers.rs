@@ -12,13 +12,13 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{Sleeper, Threads, catch_panic, wake};
 
-/// When no thread has taken work for this long, all of them are blocked, and more start.
+/// If no thread has taken waiting work for this long, all threads count as blocked, and more threads start.
 const SPAWN_DELAY: Duration = Duration::from_millis(10);
-/// Another one also starts when work has waited this long, because callbacks may wait for something. Above [`MANY`] threads
-/// this does not apply: the processors are too slow.
+/// Another thread also starts when work has waited this long, because callbacks may be waiting for something. This does
+/// not apply above [`MANY`] threads, where the cause is a lack of processor time.
 const SLOW: Duration = Duration::from_millis(100);
 const MANY: usize = 16;
-/// A thread that leaves this much work wakes another one.
+/// A thread that leaves this many pieces of work in the queue wakes another thread.
 const SHARED_FROM: usize = 4;
 /// A thread without work ends after this time.
 const IDLE: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ pub struct Workers {
 
 #[derive(Default)]
 struct State {
-    /// The work with the time since which it waits.
+    /// Each piece of work, with the time at which it was queued.
     queue: VecDeque<(Instant, Work)>,
     /// When a thread last took work.
     taken_at: Option<Instant>,
@@ -49,7 +49,7 @@ struct State {
     idle: usize,
     timers: BTreeMap<Timer, Weak<Task>>,
     next_timer: u64,
-    /// Whether the keeper runs, and until when it sleeps.
+    /// Whether the keeper thread runs. The keeper fires the timers, and adds threads when work waits for too long.
     keeps: bool,
     keeper_wakes_at: Option<Instant>,
     /// How often the idle threads were told to end.
@@ -77,7 +77,8 @@ impl Sleeper for Workers {
             // The keeper tries again.
             tracing::warn!(%error, "cannot create a thread for callbacks");
         }
-        // One thread is woken, and its first piece of work may hang.
+        // Only one thread is woken, and its first piece of work may hang. So the keeper has to watch the remaining
+        // work.
         if state.idle == 0 || state.queue.len() > 1 {
             self.call_keeper(&mut state, Instant::now() + SPAWN_DELAY);
         }
@@ -99,8 +100,8 @@ impl Workers {
         Workers::create(threads, name, usual, false)
     }
 
-    /// Threads whose work calls applications. Many callbacks may block at once, for a lock that they share. So the threads double
-    /// while all are blocked, until every callback has one.
+    /// Threads whose work calls applications. Many callbacks may block at once on a lock that they share. So the number
+    /// of threads doubles while all are blocked, until every callback has a thread.
     pub fn for_callbacks(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
         Workers::create(threads, name, usual, true)
     }
@@ -149,7 +150,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Wakes so many threads, and starts those that are missing.
+    /// Wakes `wanted` threads, and starts new threads if too few are idle.
     fn add_threads(self: &Arc<Self>, state: &mut State, wanted: usize) {
         (0..wanted.min(state.idle)).for_each(|_| _ = self.work.notify_one());
         for _ in state.idle..wanted {
@@ -162,7 +163,7 @@ impl Workers {
         }
     }
 
-    /// Makes the keeper look at `at`.
+    /// Makes the keeper wake up by `at`, and starts the keeper if it does not run.
     fn call_keeper(self: &Arc<Self>, state: &mut State, at: Instant) {
         if !state.keeps {
             let workers = Arc::clone(self);
@@ -185,7 +186,7 @@ impl Workers {
         loop {
             if let Some((_, work)) = state.queue.pop_front() {
                 state.taken_at = Some(Instant::now());
-                // The thread that gives work wakes one thread for all of it.
+                // Whoever submits work wakes only one thread for all of it, so this thread wakes the next.
                 if state.queue.len() >= SHARED_FROM && state.idle > 0 {
                     self.work.notify_one();
                 }
@@ -212,7 +213,8 @@ impl Workers {
         let mut dismissals = state.dismissals;
         loop {
             let now = Instant::now();
-            // A task that is woken early sets its timer again. One that has ended does not.
+            // A dismissal fires all timers early. A live task then sets its timer again, and a task that has ended does
+            // not.
             let is_dismissed = std::mem::replace(&mut dismissals, state.dismissals) < dismissals;
             while let Some(entry) = state.timers.first_entry()
                 && (entry.key().0 <= now || is_dismissed)
@@ -250,10 +252,10 @@ impl Workers {
 
 /// A task has nothing to do.
 const IDLE_TASK: u8 = 0;
-/// It waits for a thread.
+/// The task waits for a thread.
 const QUEUED: u8 = 1;
 const RUNNING: u8 = 2;
-/// It was woken while it runs, and has to run again.
+/// The task was woken while it was running, and has to run again.
 const AGAIN: u8 = 3;
 
 /// Work that comes in portions. Only one thread runs it at a time.
@@ -272,7 +274,7 @@ impl fmt::Debug for Task {
 }
 
 impl Task {
-    /// `body` does what there is to do. It returns whether the task has ended; then it is dropped.
+    /// A task whose `body` does the pending work. `body` returns true when the task has ended, and is then dropped.
     pub fn new(workers: &Arc<Workers>, body: impl FnMut() -> bool + Send + 'static) -> Arc<Task> {
         let (state, body) = (AtomicU8::new(IDLE_TASK), Mutex::new(Some(Box::new(body) as _)));
         Arc::new(Task { workers: Arc::clone(workers), state, body, timer: Mutex::default() })
