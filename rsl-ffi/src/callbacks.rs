@@ -108,7 +108,7 @@ pub struct rsl_callbacks {
     pub shut_down: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status)>,
 }
 
-/// Names the callback that is missing although it is mandatory [CABI-17].
+/// Checks the table. Fails with the name of a mandatory callback that is missing [CABI-17].
 pub(crate) fn check(table: &rsl_callbacks) -> Result<(), Fail> {
     let mandatory = [
         (table.load_state.is_some(), "load_state"),
@@ -130,17 +130,18 @@ pub(crate) fn check(table: &rsl_callbacks) -> Result<(), Fail> {
     }
 }
 
-/// The cookie of a request as C knows it.
+/// Converts a request cookie from the pointer that C uses.
 pub(crate) fn cookie_in(cookie: *mut c_void) -> Cookie {
     Cookie(cookie.expose_provenance() as u64)
 }
 
 fn cookie_out(cookie: Cookie) -> *mut c_void {
-    // Made from a pointer of this process; 64-bit targets only.
+    // The cookie was made from a pointer of this process, and only 64-bit targets are supported, so it fits.
     usize::try_from(cookie.0).map_or(std::ptr::null_mut(), std::ptr::with_exposed_provenance_mut)
 }
 
-/// Calls one callback of the table with the context first, if it is there and the application still listens.
+/// Calls one callback of the table, with the context as its first argument. Yields `$otherwise` if the callback is
+/// absent, or if the application takes no more callbacks.
 macro_rules! call {
     ($machine:expr, $name:ident($($argument:expr),*), else $otherwise:expr) => {
         match $machine.table.$name.filter(|_| $machine.listens()) {
@@ -161,7 +162,8 @@ impl Machine {
         !self.is_muted() && !is_cancelled()
     }
 
-    /// Follows the callbacks of a restore, so that it goes no further than the application has.
+    /// Abandons a restore that a callback has cancelled. It runs after each callback of a restore, so that the restore
+    /// gets no further than the application has.
     fn leave_cancelled_restore(&self) {
         if is_cancelled() && self.life() == Life::Starting {
             leave();
@@ -179,7 +181,8 @@ impl StateMachine for Machine {
         let handle =
             reader.as_mut().map_or(std::ptr::null_mut(), |reader| (&raw mut *reader).cast::<rsl_reader>());
         born(handle);
-        // A checkpoint is no worse because nobody listens.
+        // If the application takes no more callbacks, the load counts as a success, so that the checkpoint is not
+        // treated as damaged.
         let loaded = call!(self, load_state(handle), else 1) != 0;
         dead(handle);
         self.leave_cancelled_restore();
@@ -210,7 +213,8 @@ impl StateMachine for Machine {
         // SAFETY: only a replica that starts or runs asks for the position, and the application listens.
         let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
-        // Without an answer there is no position: the log before one may be deleted.
+        // Without an answer from the application, no position is reported, because the log before a reported position
+        // may be deleted.
         match position.filter(|_| answers()) {
             Some(position) => Ok(Some(position)),
             None => Err(io::Error::other("the application has failed or is gone")),
@@ -240,7 +244,7 @@ impl StateMachine for Machine {
         if !saved || !self.listens() || self.has_failed() {
             return SaveAnswer::Refused;
         }
-        // Unlike a refusal, a failure does not suspend later checkpoints [CABI-53].
+        // Unlike a refusal, a failed write does not suspend later checkpoints [CABI-53].
         if writer.result().is_ok() { SaveAnswer::Saved } else { SaveAnswer::Failed }
     }
 
@@ -311,7 +315,7 @@ impl StateMachine for Machine {
     }
 
     fn reload_in_place(&self) -> bool {
-        // Nobody is asked when somebody unloads it without wanting the process to end.
+        // The exit policy is not asked if the machine is being unloaded by a caller that keeps the process alive.
         let keep_process = matches!(self.life(), Life::Running { keep_process: true, .. });
         !keep_process && exit_policy().ask(self.handle(), RSL_EXIT_REASON_SHUTDOWN, 0) != 0
     }

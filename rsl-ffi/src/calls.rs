@@ -1,4 +1,4 @@
-//! Requests, and what a running machine is told.
+//! Requests, and the other calls that tell a running machine to do something.
 
 use std::ffi::c_void;
 use std::time::Duration;
@@ -22,13 +22,13 @@ fn grouping(flags: u32) -> Result<Grouping, Fail> {
     match flags {
         0 => Ok(Grouping::Batched),
         RSL_REQ_EXCLUSIVE => Ok(Grouping::Exclusive),
-        // Both together.
+        // `RSL_REQ_EXCLUSIVE` and `RSL_REQ_LAST` together.
         3 => Ok(Grouping::LastDecree),
         _ => Err(Fail::argument(format!("request flags {flags:#x} are unknown"))),
     }
 }
 
-/// No message can encode a longer request [HARD-560].
+/// Refuses a request of 4 GiB or more, which no message can encode [HARD-560].
 fn below_4_gib(request: &[u8]) -> Result<&[u8], Fail> {
     match u32::try_from(request.len()) {
         Ok(_) => Ok(request),

@@ -1,4 +1,4 @@
-//! Calls whose callbacks run on the caller's thread, and how a callback gives such a call up.
+//! Calls whose callbacks run on the caller's thread, and how a callback cancels such a call.
 
 use std::cell::Cell;
 use std::ffi::c_void;

@@ -26,7 +26,7 @@ use crate::types::rsl_member_view;
 /// Writes the application's state; the writer is valid during the call.
 pub type rsl_save_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer)>;
 
-/// What a refusal is for the caller.
+/// Logs the error, and converts it to the caller's error code.
 fn refused(error: &RewriteError) -> Fail {
     tracing::error!(%error, "the checkpoint cannot be written or changed");
     let code = match error {
@@ -98,7 +98,7 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
             4 => Some(ProtocolVersion::V4),
             other => return Err(Fail::argument(format!("version_or_0: {other}"))),
         };
-        // The caller may have taken the cookie from this file.
+        // The caller may have read the cookie from this file, so it may contain a wish for other members.
         let members = members.without_wish().unwrap_or(members);
         change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
     })

@@ -85,7 +85,7 @@ pub const RSL_WIN32_NAME_TOO_LONG: rsl_win32 = 206;
 /// Win32: the device failed.
 pub const RSL_WIN32_IO_DEVICE: rsl_win32 = 1117;
 
-/// The Win32 number of an I/O error; never an errno [API-7]. Windows says it itself.
+/// The Win32 number of an I/O error, and never an errno. On Windows, the system's own number is used [API-7].
 pub(crate) fn win32(error: &io::Error) -> rsl_win32 {
     #[cfg(windows)]
     if let Some(number) =

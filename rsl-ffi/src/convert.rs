@@ -66,7 +66,7 @@ pub(crate) fn c_node(node: &Node) -> rsl_node {
     }
 }
 
-/// A node that says nothing.
+/// A node whose fields are all empty or zero.
 pub(crate) fn unknown_node() -> rsl_node {
     c_node(&Node {
         id: MemberId::EMPTY,
@@ -78,7 +78,7 @@ pub(crate) fn unknown_node() -> rsl_node {
     })
 }
 
-/// A member set. Whether it can be used is the library's to say.
+/// Converts a member set. The library checks later whether the set can be used.
 ///
 /// # Safety
 /// The pointers of `view` are NULL or valid as its counts say.
@@ -94,7 +94,7 @@ pub(crate) unsafe fn members(view: &rsl_member_view) -> Result<MemberSet, Fail> 
     Ok(MemberSet { nodes, cookie: Bytes::copy_from_slice(cookie) })
 }
 
-/// Refuses a set that no version can use, also where no machine runs [API-108].
+/// Refuses a set that no protocol version can use, even if no machine runs [API-108].
 pub(crate) fn usable(members: MemberSet) -> Result<MemberSet, Fail> {
     match members.verify(ProtocolVersion::V6) {
         Ok(()) => Ok(members),
@@ -109,7 +109,8 @@ pub(crate) fn version(number: i32) -> Result<ProtocolVersion, Fail> {
         .ok_or_else(|| Fail::argument(format!("protocol version {number} is unknown")))
 }
 
-/// Seconds; a negative number becomes one that the library refuses with the name of the parameter.
+/// Converts seconds. A negative number becomes `Duration::MAX`, which the library then refuses with the name of the
+/// parameter.
 fn seconds(count: i64) -> Duration {
     u64::try_from(count).map_or(Duration::MAX, Duration::from_secs)
 }
@@ -159,7 +160,7 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
         .remote_bootstrap(!has(RSL_CFG_NO_REMOTE_BOOTSTRAP))
         .build()
         .map_err(|error| match error {
-            // These callers know the legacy names.
+            // Callers of the C ABI know the parameters by their legacy names.
             ConfigError::OutOfRange { field, value, low, high } => {
                 ConfigError::NotAllowed { name: field.to_owned(), value, allowed: format!("{low} to {high}") }
             }
@@ -167,7 +168,8 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
         })
 }
 
-/// The title with which legacy notifies a failed start. It names the first directory that could not be created [API-46].
+/// The title of the legacy library's notification about a failed start. It names the first directory that could not be
+/// created [API-46].
 pub(crate) fn title(error: &StartError, config: &Config, member: MemberId) -> &'static str {
     let error = match error {
         StartError::Directory(cause) if !matches!(cause, DirectoryError::Journal { .. }) => cause,

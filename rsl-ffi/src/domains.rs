@@ -11,10 +11,12 @@ use crate::machine::rsl_machine;
 use crate::process::ExitPolicy;
 use crate::types::{rsl_exit_policy, rsl_notify_fn};
 
-/// How long a removal waits for notifications in progress; one of them may be its caller, or wait for it.
+/// How long the removal of a notify function waits for notifications in progress. The wait is limited, because such a
+/// notification may itself be the caller, or may wait for the caller.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// By the address of the machine's handle, which is all that is known where the policy is asked.
+/// The exit policy of each machine, by the address of the machine's handle. Only that address is known where the policy
+/// is asked.
 static POLICIES: Mutex<BTreeMap<usize, ExitPolicy>> = Mutex::new(BTreeMap::new());
 
 /// Held shared during every notification.
@@ -34,7 +36,7 @@ pub(crate) fn forget(machine: *const rsl_machine) {
     POLICIES.lock().remove(&machine.addr());
 }
 
-/// A notification begins; it lasts as long as the guard. Also gives the thread's own function.
+/// Begins a notification, which lasts as long as the returned guard. Also returns this thread's own notify function.
 pub(crate) fn notifying() -> (RwLockReadGuard<'static, ()>, rsl_notify_fn) {
     (NOTIFYING.read_recursive(), THREAD_NOTIFY.get())
 }

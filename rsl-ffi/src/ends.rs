@@ -1,4 +1,4 @@
-//! The ends of a machine: it is unloaded, ends by itself, or is released.
+//! How a machine ends: it is unloaded, ends by itself, or is released.
 
 use std::ffi::{CStr, c_char};
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::waiting::Waiting;
 /// The longest time that the release of a running machine waits for its end. A callback may hang, or wait for the caller.
 const ABANDONING: Duration = Duration::from_secs(1);
 
-/// Lets a machine that has started follow the end of its replica.
+/// Makes a started machine call `attend` when its replica ends.
 pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
     let machine = Arc::clone(machine);
     replica.when_ended(move |reason| {
         if is_cancelled() {
-            // The exception of a last callback is on its way to the caller.
+            // A final callback has thrown an exception, which must reach the caller, so the process must not end.
             machine.keep_process();
         }
-        // What follows may end the process, which waits for other threads.
+        // `attend` gets its own thread, because it may end the process, and that waits for other threads.
         let attend = Box::new(move || no_panic(|| attend(&machine, reason)));
         if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, attend) {
             fatal(&format!("cannot create a thread for the end of a replica: {error}"));
@@ -33,7 +33,7 @@ pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
     });
 }
 
-/// Does what has to be done when a replica has ended.
+/// Handles the end of a replica: logs it, ends the process if that is due, and makes the machine idle.
 fn attend(machine: &Machine, reason: StopReason) {
     let keep_process = match std::mem::replace(&mut *machine.life.lock(), Life::Ending) {
         Life::Running { own_threads, keep_process } => {
@@ -42,7 +42,7 @@ fn attend(machine: &Machine, reason: StopReason) {
         Life::Idle | Life::Starting | Life::Ending => true,
     };
     match reason {
-        // Nobody is left who wants to know.
+        // The application takes no more callbacks and keeps the process, so there is nothing to report.
         _ if machine.is_muted() && keep_process => {}
         StopReason::Unloaded => {
             tracing::info!("the replica was unloaded");
@@ -57,7 +57,8 @@ fn attend(machine: &Machine, reason: StopReason) {
                 exit_now();
             }
         }
-        // The library is sound, and so are the other machines. The replica has logged an alert.
+        // Only this application has failed: the library and the other machines are sound. The replica has logged an
+        // alert.
         StopReason::ApplicationFailed(_) => {}
         StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
             fatal(&why)
@@ -113,7 +114,7 @@ pub extern "C" fn rsl_unload_all() {
             unload(&machine)?;
         }
         for machine in begun {
-            // Its end comes last, and so ends the process.
+            // This machine ends after all others, so its end is the one that ends the process.
             if let life @ Life::Running { .. } = &mut *machine.life.lock()
                 && std::mem::take(&mut exits)
             {
@@ -173,7 +174,7 @@ fn destroy(machine: &Machine) {
         return abandon(machine);
     }
     machine.keep_process();
-    // It has ended even if a callback has cancelled the call.
+    // The machine has ended even if a callback has cancelled the call.
     drop(unload(machine));
     if machine.life() != Life::Idle {
         abandon(machine);
@@ -195,7 +196,7 @@ pub unsafe extern "C" fn rsl_machine_abandon(machine: *mut rsl_machine) {
 
 fn abandon(machine: &Machine) {
     machine.muted.store(true, Ordering::SeqCst);
-    // A service may delete its machine in shut_down. The end that has begun takes its course.
+    // A service may delete its machine in `shut_down`. The shutdown that has begun then continues unchanged.
     if !machine.shuts_down.load(Ordering::SeqCst) {
         machine.keep_process();
         machine.with(Replica::begin_unload);
@@ -214,7 +215,7 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     // SAFETY: the caller passes a handle; this also finds one that was released before.
     let machine = &unsafe { crate::guard::handle(handle) }?.machine;
     if is_exiting() {
-        // Destructors of the application: the end of the process releases everything.
+        // The caller is a destructor of the application during the exit. The end of the process releases everything.
         machine.muted.store(true, Ordering::SeqCst);
         return Ok(());
     }

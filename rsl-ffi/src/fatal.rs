@@ -12,14 +12,16 @@ use crate::process::exit_policy;
 use crate::standard::output_line;
 use crate::types::{RSL_EXIT_REASON_FATAL, RSL_EXIT_REASON_SHUTDOWN};
 
-/// Whether a failed assertion writes a dump where the system has such a thing; otherwise the process fails fast.
+/// Whether the application has minidumps turned on. If so, a failed assertion exits with code 1. Otherwise the process
+/// fails fast.
 pub(crate) static MINIDUMPS: AtomicBool = AtomicBool::new(true);
 
 /// The thread that ends the process.
 static ENDING: Mutex<Option<ThreadId>> = Mutex::new(None);
 
-/// Log entry, notification, line on stdout, exit policy, exit code 1; without dumps an abort that leaves one to the system. A
-/// second thread that comes here waits for the first.
+/// Ends the process. It writes a log entry, notifies the application, prints a line on standard output, calls the exit
+/// policy, and exits with code 1. If dumps are off, it aborts instead, so that the system can write a dump. A second
+/// thread that comes here waits for the first.
 pub(crate) fn fatal(what: &str) -> ! {
     let me = thread::current().id();
     let other = {
@@ -40,7 +42,7 @@ pub(crate) fn fatal(what: &str) -> ! {
         output_line(&format!("Assert -- librsl, 0: {what}"));
         exit_policy().ask(std::ptr::null_mut(), RSL_EXIT_REASON_FATAL, 1);
     }
-    // A process that is ending already cannot be ended in an orderly way once more.
+    // A process that is already exiting cannot call `exit` again.
     if MINIDUMPS.load(Ordering::Relaxed) && !is_exiting() {
         EXITING.store(true, Ordering::Relaxed);
         std::process::exit(1);
@@ -48,7 +50,7 @@ pub(crate) fn fatal(what: &str) -> ! {
     fail_fast(what);
 }
 
-/// Ends the process so that the system keeps a core file, where it does such a thing.
+/// Ends the process so that the system keeps a core file, if it is configured to.
 #[cfg(not(windows))]
 fn fail_fast(_: &str) -> ! {
     std::process::abort();
@@ -75,14 +77,14 @@ fn fail_fast(what: &str) -> ! {
     std::process::abort();
 }
 
-/// The process ends: destructors of the application run while other machines do, too.
+/// Whether the process is exiting. The application's destructors then run while other machines are still running.
 static EXITING: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn is_exiting() -> bool {
     EXITING.load(Ordering::Relaxed)
 }
 
-/// Ends the process with code 0, unless the policy says otherwise [CABI-26]. Returns then.
+/// Ends the process with code 0. Returns if the exit policy wants to keep the process [CABI-26].
 pub(crate) fn orderly_exit(machine: *mut crate::rsl_machine) {
     if exit_policy().ask(machine, RSL_EXIT_REASON_SHUTDOWN, 0) == 0 {
         exit_now();

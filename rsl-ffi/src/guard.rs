@@ -91,7 +91,8 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
         Ok(()) => RSL_OK,
         Err(fail) => {
             let code = fail.code;
-            // A failed start and a stale read have these codes, and their reasons are nowhere else.
+            // A failed start and a stale read have these two codes, and only the last error tells the caller their
+            // reason.
             if code < 0 || code == RSL_INVALID_PARAMETER || code == crate::RSL_FAST_READ_STALE {
                 remember(fail);
             }
@@ -115,7 +116,8 @@ pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> 
 }
 
 fn remember(fail: Fail) {
-    // The text is gone when a destructor of the application calls while its thread or the process ends.
+    // The thread-local text is already destroyed if a destructor of the application calls while its thread or the
+    // process ends.
     let _ = LAST_ERROR.try_with(|text| *text.borrow_mut() = fail.text);
 }
 
@@ -131,8 +133,8 @@ pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> String {
     text.unwrap_or("(no text)").to_owned()
 }
 
-/// Marks the thread as inside a callback of the process while it lives: a log entry, a notification or the exit policy. Any
-/// thread of any machine may run one [CABI-20].
+/// While this guard lives, the thread counts as inside a process-wide callback: a log entry, a notification or the exit
+/// policy. Any thread of any machine may run such a callback [CABI-20].
 pub(crate) struct Inside(());
 
 impl Inside {
@@ -211,7 +213,7 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char) -> Result<&'a str, Fail> {
     unsafe { text_or_null(pointer) }?.ok_or_else(|| Fail::argument("is NULL"))
 }
 
-/// A string that may be missing, and is judged by the function itself: bytes that are no UTF-8 become U+FFFD.
+/// A string that may be NULL, and that the exported function validates itself. Bytes that are not UTF-8 become U+FFFD.
 ///
 /// # Safety
 /// As [`text`].
@@ -312,14 +314,14 @@ impl<T> Out<T> {
 /// Addresses of the handles that are alive; kept in debug builds only.
 static LIVE: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
-/// A handle is handed out.
+/// Records that a handle is given to the application.
 pub(crate) fn born<T>(handle: *const T) {
     if cfg!(debug_assertions) {
         LIVE.lock().insert(handle.addr());
     }
 }
 
-/// A handle is released, or the callback that it was made for has ended.
+/// Records that a handle is released, or that the callback for which it was made has ended.
 pub(crate) fn dead<T>(handle: *const T) {
     if cfg!(debug_assertions) {
         LIVE.lock().remove(&handle.addr());

@@ -1,5 +1,5 @@
-//! Texts for the application that stay valid after its callback. With legacy, the file, function and title of a log entry
-//! or notification are string literals, so services queue the pointers.
+//! Texts that stay valid after the callback that receives them. In the legacy library, the file, function and title of
+//! a log entry or notification are string literals, so services queue the pointers.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 use crate::fatal::c_text;
 use crate::log::Entry;
 
-/// The bytes of different titles that are kept for one line of the source. Most lines have one title, but some put values into it.
+/// How many bytes of distinct titles are kept for one source line. Most lines have one title, but some put values into
+/// their title.
 const BYTES_PER_LINE: usize = 64 << 10;
-/// The title of an entry whose own one cannot be kept.
+/// The title that replaces an entry's own title when that cannot be kept.
 const SUBSTITUTE: &CStr = c"see the text of this entry";
 
 static TEXTS: Mutex<Texts> = Mutex::new(Texts::new());
@@ -50,13 +51,14 @@ impl Texts {
     }
 }
 
-/// The text, valid as long as the process lives. It must be one of a fixed number, such as the name of a source file.
+/// A copy of `text` that is valid as long as the process lives. The copy is never freed, so the text must come from a
+/// fixed set, such as the names of source files.
 pub(crate) fn lasting(text: &str) -> &'static CStr {
     TEXTS.lock().keep(&c_text(text))
 }
 
-/// A title that is valid as long as the process lives, and the text that goes with it. When a line of the source has had too many
-/// different titles, its further ones move into the text [API-113].
+/// A title that is valid as long as the process lives, and the text that goes with it. When a source line has had too
+/// many different titles, its further titles move into the text [API-113].
 pub(crate) fn title_and_text(entry: &Entry) -> (&'static CStr, Cow<'_, str>) {
     TEXTS.lock().title_and_text(entry)
 }

@@ -91,7 +91,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }
         let checked = cancellable(|| convert::config(&config, directory).map_err(|error| {
-            // Legacy looks at the members first.
+            // The legacy library checks the members first, so their error takes precedence.
             let error = match &members {
                 Some(members) => members.verify(version).map_or_else(StartError::Members, |()| error.into()),
                 None if !version.has_string_ids() => StartError::NeedsMembers(version),
@@ -157,7 +157,8 @@ fn failed(error: &StartError, title: &str) -> Fail {
     Fail::new(code, format!("{title}: {error}"))
 }
 
-/// The time in which a machine is started or replayed. It is idle again unless the start succeeds.
+/// A guard for the time in which a machine starts or replays. When it is dropped, the machine is idle again unless the
+/// start has succeeded.
 struct Starting<'a>(&'a Machine);
 
 impl Starting<'_> {
@@ -193,7 +194,7 @@ fn start(
 ) -> Result<(), Fail> {
     let machine = &Arc::clone(&handle.machine);
     let _starting = Starting::begin(machine, "initialize")?;
-    // Who asked for TLS never gets plaintext [DEC-7].
+    // An application that has asked for TLS never gets plain text [DEC-7].
     if Tls::process().is_refusing() {
         let reason =
             "TLS was asked for, but its settings are not valid; the replica does not start without it";
@@ -266,7 +267,7 @@ fn replay(
     let machine = &Arc::clone(machine);
     let _starting = Starting::begin(machine, "replay")?;
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    // After a failure the replica that was attached tells how far the replay has come.
+    // After a failure, the replica that `attach` has stored still tells how far the replay has come.
     let replayed = cancellable(|| Ok(run(&application)))?;
     replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
         tracing::error!(%error, "the directory cannot be replayed");

@@ -40,9 +40,9 @@ pub(crate) const LOG_COMMON: i32 = 1;
 pub(crate) const LOG_NETLIB: i32 = 2;
 pub(crate) const LOG_RSL: i32 = 3;
 
-/// How long a thread that logs waits for the disk, or for who reads standard error.
+/// How long a thread that logs waits for the disk, or for the reader of standard error.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the end of logging, or of the process, waits for them.
+/// How long the end of logging, or of the process, waits for the remaining entries to be written.
 const END: Duration = Duration::from_secs(5);
 
 /// One entry, before it is known where it goes.
@@ -68,7 +68,8 @@ enum Sink {
     Nowhere,
     /// To the application, which replaces files [CABI-29].
     Callback(rsl_log_fn, Context),
-    /// To files; the lowest level that areas other than RSL, and RSL, are written from [API-111].
+    /// To files. The number is the lowest level that is written for the area RSL. Other areas are written from
+    /// `LEVEL_STATUS` on [API-111].
     Files(LogThread<Line>, i32),
 }
 
@@ -81,12 +82,14 @@ unsafe impl Send for Context {}
 unsafe impl Sync for Context {}
 
 static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
-/// Shared by the calls of the log callback, which may itself replace the sink.
+/// Each call of the log callback holds this lock shared. It is separate from `SINK`, because the callback may itself
+/// replace the sink.
 static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// No sink takes entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
-/// Something else than a `Replicated` has been used. Until then the sink gets only warnings that no replica takes.
+/// Whether any interface other than `Replicated` has been used. Until then, the sink gets only the warnings that no
+/// replica's own log takes.
 static HAS_USERS: AtomicBool = AtomicBool::new(false);
 /// Warnings, errors and alerts are also notified [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
@@ -95,7 +98,7 @@ thread_local! {
     static LOGGING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes entries arrive here, for machines and their tools.
+/// Routes the library's trace events to this module, for machines and their tools.
 pub(crate) fn connect() {
     if !HAS_USERS.swap(true, Ordering::Relaxed) {
         tracing::callsite::rebuild_interest_cache();
@@ -103,7 +106,7 @@ pub(crate) fn connect() {
     subscribe();
 }
 
-/// Makes entries arrive here, for a replica that has a log of its own.
+/// Routes the library's trace events to this module, for a replica that has a log of its own.
 pub(crate) fn subscribe() {
     static CONNECTED: Once = Once::new();
     CONNECTED.call_once(|| {
@@ -112,7 +115,8 @@ pub(crate) fn subscribe() {
     });
 }
 
-/// Callbacks first, also when the rest fails [API-10] [HARD-501].
+/// Installs the notify function and the sink. The notify function comes first, so that it is installed even if the sink
+/// fails [API-10] [HARD-501].
 pub(crate) fn install(params: &rsl_init_params, path: Option<&Path>) -> Result<(), Fail> {
     connect();
     *NOTIFY.write() = (params.notify, Context(params.notify_ctx));
@@ -140,7 +144,7 @@ fn write_files(path: &Path) -> io::Result<LogThread<Line>> {
     })
 }
 
-/// Writes what waits. Before the process ends.
+/// Writes the buffered entries to the log files. It is called before the process ends.
 pub(crate) fn flush() {
     // Whoever replaces the sink flushes the old one.
     if let Some(Sink::Files(thread, _)) = SINK.try_read().as_deref() {
@@ -161,7 +165,8 @@ fn replace(sink: Sink) {
         // Closing the files writes their buffers.
         Sink::Files(thread, _) => thread.join(END),
         Sink::Stderr(thread) => thread.into_inner().flatten().into_iter().for_each(|thread| thread.join(END)),
-        // The application may free the context next, so calls in progress end first, unless this is one.
+        // The application may free the context next. So this waits for the callbacks in progress, unless this thread is
+        // inside one of them.
         Sink::Callback(..) if !LOGGING.get() => drop(IN_CALLBACK.write()),
         Sink::Nowhere | Sink::Callback(..) => {}
     }
@@ -206,7 +211,7 @@ fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, 
 }
 
 fn deliver(entry: &Entry) {
-    // What the application logs while it handles an entry is lost rather than endless.
+    // An entry that arises while the application handles another entry is dropped, to avoid endless recursion.
     if LOGGING.replace(true) {
         return;
     }
@@ -222,7 +227,7 @@ fn deliver(entry: &Entry) {
     LOGGING.set(false);
 }
 
-/// The first entry starts the thread.
+/// Writes an entry to standard error. The first entry starts the writing thread.
 pub(crate) fn to_standard_error(thread: &StandardError, level: i32, title: &str, text: &str) {
     let line = format!("{} {title} {text}", level_name(level));
     let write = |work: LogWork<String>| {
@@ -249,7 +254,7 @@ fn to_sink(entry: &Entry) {
         Sink::Files(files, least) => {
             let from = if entry.log_id == LOG_RSL { *least } else { LEVEL_STATUS };
             if entry.level >= from {
-                // The last words of a process are in the file before it ends.
+                // An error may be the last entry of the process, so the caller waits until it is in the file.
                 let patience = if entry.level >= LEVEL_ERROR { WRITE_TIMEOUT } else { Duration::ZERO };
                 files.write(Line::of(entry), patience);
             }
@@ -293,7 +298,7 @@ struct Entries;
 
 /// The target of the span that names a replica. Its id holds the replica's address, so nothing has to be stored.
 const REPLICA_SPAN: &str = "rsl_core::replica_span";
-/// Marks the id of a span that holds the number of the replica's own log instead.
+/// The bit that marks a span id which holds the number of the replica's own log instead of an address.
 const OWN_LOG: u64 = 2 << 48;
 
 thread_local! {
@@ -301,7 +306,7 @@ thread_local! {
     static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 
-/// The most detailed level that anybody takes.
+/// The most detailed level that any log takes.
 fn wanted_level() -> LevelFilter {
     let of_process = match (SILENT.load(Ordering::Relaxed), NOTIFIES_WARNINGS.load(Ordering::Relaxed)) {
         (false, _) if HAS_USERS.load(Ordering::Relaxed) => LevelFilter::DEBUG,
@@ -348,7 +353,8 @@ impl Subscriber for Entries {
         let metadata = event.metadata();
         let (span, has_users) = (ENTERED.get()[0], HAS_USERS.load(Ordering::Relaxed));
         let number = u32::try_from(span ^ OWN_LOG).ok();
-        // An entry of no replica must be seen somewhere.
+        // An entry that belongs to no replica must appear somewhere. If only `Replicated` is in use, it goes to the
+        // oldest replica's log.
         let own_log = (number.is_some() || !has_users).then(|| replica_logs::find(number)).flatten();
         let least =
             own_log.as_ref().map_or(if has_users { Level::DEBUG } else { Level::WARN }, |log| log.level());

@@ -15,13 +15,13 @@ use crate::standard::error_line;
 
 /// A new file begins after this many bytes.
 const MAX_FILE: u64 = 10 << 20;
-/// Files that are kept.
+/// How many files are kept.
 const KEPT: usize = 10;
 /// How long an entry may wait in memory.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
-/// How long a full log is appended to when no new file could be made.
+/// How long entries are still appended to a full file after a new file could not be created.
 const RETRY_FILE: Duration = Duration::from_secs(1);
-/// Bytes of `Name="Value"` pairs, and of an entry, at most.
+/// The most bytes of `Name="Value"` pairs in an entry. `MAX_ENTRY` is the most bytes of a whole entry.
 const MAX_TEXT: usize = 1023;
 const MAX_ENTRY: usize = 8 << 10;
 /// 1601-01-01 to 1970-01-01 in units of 100 ns.
@@ -32,13 +32,13 @@ pub(crate) struct LogFiles {
     directory: PathBuf,
     prefix: String,
     number: u64,
-    /// None until the disk has had room for one.
+    /// `None` until the disk has had room for a file.
     file: Option<BufWriter<File>>,
     size: u64,
     flushed: Instant,
-    /// Entries since the last one that could be written [HARD-581].
+    /// How many entries were lost since the last entry that could be written [HARD-581].
     lost: u64,
-    /// No new file could be made; it is not tried again before.
+    /// After a new file could not be created: the earliest time to try again.
     retry: Option<Instant>,
 }
 
@@ -68,14 +68,14 @@ impl LogFiles {
         Ok(files)
     }
 
-    /// Writes a line that is not the first after `lost` others.
+    /// Writes a line. `lost` is the number of lines that were dropped before it.
     pub(crate) fn write(&mut self, line: &Line, lost: u64) {
         self.lost += lost;
         if self.size >= MAX_FILE
             && self.retry.is_none_or(|at| Instant::now() >= at)
             && let Err(error) = self.next_file()
         {
-            // The old one grows meanwhile.
+            // The old file keeps growing meanwhile.
             if self.retry.replace(Instant::now() + RETRY_FILE).is_none() {
                 error_line(&format!("rsl: no new log file: {error}"), 0);
             }
@@ -106,7 +106,8 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Writes what is buffered. What cannot be written stays there, and the next line that finds it full is lost.
+    /// Writes the buffer. Bytes that cannot be written stay in the buffer, and a line that finds the buffer full is
+    /// lost.
     pub(crate) fn flush(&mut self) {
         self.flushed = Instant::now();
         if let Some(file) = &mut self.file {
@@ -118,7 +119,7 @@ impl LogFiles {
         if let Some(file) = &mut self.file {
             file.flush()?;
         }
-        // Somebody may have removed it to make room.
+        // Somebody may have removed the directory to free disk space.
         fs::create_dir_all(&self.directory)?;
         let (file, size) = append_to(&file_path(&self.directory, &self.prefix, self.number + 1))?;
         (self.file, self.size) = (Some(file), size);
@@ -139,7 +140,7 @@ impl LogFiles {
     }
 }
 
-/// A full disk is not for ever.
+/// Ignores the error of a full disk, because space may be free again later.
 fn unless_full(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
@@ -149,7 +150,7 @@ fn unless_full(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The entry that stands for those which could not be written.
+/// The entry that reports how many entries could not be written.
 fn lost_entries(count: u64) -> Entry {
     Entry {
         level: LEVEL_WARNING,
@@ -169,11 +170,12 @@ fn file_path(directory: &Path, prefix: &str, number: u64) -> PathBuf {
 fn append_to(path: &Path) -> io::Result<(BufWriter<File>, u64)> {
     let file = OpenOptions::new().create(true).append(true).open(path)?;
     let size = file.metadata()?.len();
-    // An entry always fits, so that none is written in part.
+    // The buffer has room for a whole entry, so that no entry is written in part.
     Ok((BufWriter::with_capacity(2 * MAX_ENTRY, file), size))
 }
 
-/// The numbers of the files there, ascending: what stands between the prefix and the suffix [HARD-579].
+/// The numbers of the log files in `directory`, in ascending order. The number is the part of the name between the
+/// prefix and the suffix [HARD-579].
 fn numbers(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -190,7 +192,7 @@ fn numbers(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
 /// An entry as it is written.
 pub(crate) struct Line {
     text: String,
-    /// Everything up to it is written at once.
+    /// Whether this line, and all lines before it, are written at once.
     urgent: bool,
 }
 
@@ -199,7 +201,7 @@ impl Line {
         Line { text: text(entry), urgent: entry.level >= LEVEL_ERROR }
     }
 
-    /// No line, but what is buffered is written.
+    /// An empty line that only makes the writer flush its buffer.
     pub(crate) const fn flush() -> Line {
         Line { text: String::new(), urgent: true }
     }
@@ -245,7 +247,7 @@ fn cut(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }
 
-/// A number for this thread: the library has no portable name for the system's.
+/// A number that identifies this thread. There is no portable way to get the system's thread id.
 fn thread_number() -> u64 {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(1);

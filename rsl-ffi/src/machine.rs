@@ -19,7 +19,7 @@ pub struct rsl_machine {
     pub(crate) machine: Arc<Machine>,
 }
 
-/// The context pointer of the application: ours only to give back.
+/// The application's context pointer. The library only passes it back.
 #[derive(Clone, Copy)]
 pub(crate) struct Context(pub(crate) *mut c_void);
 
@@ -34,9 +34,9 @@ pub(crate) struct Machine {
     pub(crate) ctx: Context,
     /// The names and values of `rsl_machine_set`, oldest first.
     pub(crate) settings: Mutex<Vec<(String, String)>>,
-    /// Its settings begin with the defaults of new services.
+    /// Whether the machine's settings begin with the defaults of new services.
     pub(crate) is_new_service: AtomicBool,
-    /// They begin with those of these defaults that change no callback's contract.
+    /// Whether the settings begin with only those defaults of new services that change no callback's contract.
     pub(crate) has_fast_defaults: AtomicBool,
     /// `None` for a state in memory.
     pub(crate) store: Mutex<Option<Store>>,
@@ -44,7 +44,7 @@ pub(crate) struct Machine {
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
     pub(crate) changed: Condvar,
-    /// Where its handle is, for the exit policy.
+    /// The address of the machine's handle, for the exit policy.
     pub(crate) handle: AtomicUsize,
     /// The application gets no more callbacks of this run.
     pub(crate) muted: AtomicBool,
@@ -52,7 +52,7 @@ pub(crate) struct Machine {
     pub(crate) shuts_down: AtomicBool,
 }
 
-/// Where a machine is in its life. It may go round more than once.
+/// Where a machine is in its life cycle. A machine may go through the cycle more than once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Life {
     /// Nothing runs: new, failed to start, or ended.
@@ -63,7 +63,7 @@ pub(crate) enum Life {
     Running {
         /// The application makes the threads: an unload does not end the process [API-55].
         own_threads: bool,
-        /// Somebody ends it who does not want the process to end.
+        /// The caller that ends the machine wants the process to continue.
         keep_process: bool,
     },
     /// The replica has ended; the exit policy is being asked.
@@ -108,7 +108,7 @@ impl Machine {
         self.changed.notify_all();
     }
 
-    /// Its handle, to be shown to the application only.
+    /// The machine's handle. The pointer is only for passing to the application, and must not be dereferenced.
     pub(crate) fn handle(&self) -> *mut rsl_machine {
         std::ptr::without_provenance_mut(self.handle.load(Ordering::Relaxed))
     }
@@ -121,12 +121,13 @@ impl Machine {
         self.muted.load(Ordering::SeqCst)
     }
 
-    /// Whether this thread cannot wait for the end of the machine, because that may wait for this thread.
+    /// Whether this thread is inside a callback. It then must not wait for the end of the machine, because that end may
+    /// wait for this thread.
     pub(crate) fn is_inside_callback(&self) -> bool {
         inside_process_callback() || self.with(Replica::is_inside_callback) == Some(true)
     }
 
-    /// The end of this run does not end the process.
+    /// Keeps the end of this run from ending the process.
     pub(crate) fn keep_process(&self) {
         if let Life::Running { keep_process, .. } = &mut *self.life.lock() {
             *keep_process = true;

@@ -45,7 +45,7 @@ pub unsafe extern "C" fn rsl_metrics_listen(
 ) -> rsl_status {
     guard!(status, [address = text_or_null(address_or_null), port = out_or_null(port_or_null)] {
         let mut server = SERVER.lock();
-        // The new one may have the same address.
+        // The old server stops first, because the new server may have the same address.
         drop(server.take());
         let Some(address) = address else { return Ok(()) };
         let parsed: SocketAddr = address.trim().parse().map_err(|_| {

@@ -26,8 +26,8 @@ pub(crate) unsafe fn path(pointer: *const c_char) -> Result<PathBuf, Fail> {
     from_bytes(unsafe { string(pointer) }?)
 }
 
-/// The working directory. Legacy uses it as a format of `printf`, so services write `%%` for a percent sign. A directory
-/// that has both signs in its name is still found [HARD-516].
+/// The working directory. The legacy library uses it as a `printf` format, so services write `%%` for a percent sign.
+/// An existing directory that really has `%%` in its name is still found [HARD-516].
 ///
 /// # Safety
 /// As [`string`].
@@ -47,8 +47,8 @@ pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf
     from_bytes(&formatted)
 }
 
-/// A backslash separates names, except in the part of the path that exists as it is written: a replica whose directory has
-/// a backslash in its name must not start empty in another one.
+/// Converts a path. A backslash is a separator, except in the part of the path that exists as it is written. Otherwise
+/// a replica whose directory has a backslash in its name would start empty in another directory.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Windows")]
 fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
@@ -69,7 +69,8 @@ fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
     std::str::from_utf8(bytes).map(PathBuf::from).map_err(|_| Fail::argument("is not UTF-8"))
 }
 
-/// A path for the application. It begins with one that the application gave, so it has that encoding and no NUL.
+/// A path for the application. It begins with a path that the application gave, so it has the same encoding and
+/// contains no NUL.
 pub(crate) fn c_path(path: &Path) -> CString {
     CString::new(path.as_os_str().as_encoded_bytes()).unwrap_or_default()
 }

@@ -1,8 +1,8 @@
 //! The priority of a node, which means nothing to the library but comes back to the application [API-17].
 //!
-//! Legacy keeps it in every copy of a node in memory, and loses it in messages and files. `Node` has no such field, but its
-//! host name behaves in the same way: copies share the bytes, and a decoded node has others. So the priority belongs to the
-//! address of those bytes, as long as they live.
+//! The legacy library keeps the priority in every copy of a node in memory, and loses it in messages and files. `Node`
+//! has no such field, but its host name behaves in the same way: copies share the same bytes, and a decoded node has
+//! new bytes. So the priority is stored under the address of those bytes, for as long as they live.
 
 use std::collections::BTreeMap;
 

@@ -25,7 +25,7 @@ pub const RSL_ABI_MAJOR: u32 = 1;
 /// Additions.
 pub const RSL_ABI_MINOR: u32 = 19;
 
-/// The longest wait for idle threads. One may hang on a disk or in a look-up.
+/// The longest wait for idle threads to end. A thread may hang on a disk or in a name look-up.
 const THREADS_END: Duration = Duration::from_secs(5);
 
 /// Machines listen on all addresses.
@@ -33,7 +33,7 @@ pub(crate) static LISTEN_ON_ALL: AtomicBool = AtomicBool::new(false);
 
 static EXIT_POLICY: RwLock<ExitPolicy> = RwLock::new(ExitPolicy { policy: None });
 
-/// What is asked before the process ends.
+/// The application's function that is asked before the process ends.
 #[derive(Clone, Copy)]
 pub(crate) struct ExitPolicy {
     pub(crate) policy: Option<rsl_exit_policy>,
@@ -49,7 +49,7 @@ pub(crate) fn exit_policy() -> ExitPolicy {
 }
 
 impl ExitPolicy {
-    /// Non-zero = the application does not want the process to end.
+    /// Asks the policy. A result other than zero means that the application does not want the process to end.
     pub(crate) fn ask(self, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32 {
         let policy = crate::domains::policy_of(machine).unwrap_or(self).policy;
         let Some((policy, on_exit)) = policy.and_then(|policy| Some((policy, policy.on_exit?))) else {
@@ -207,7 +207,7 @@ pub unsafe extern "C" fn rsl_last_error(buffer: *mut c_char, cap: usize) -> usiz
     text.len()
 }
 
-/// Copies what fits.
+/// Copies as much of `text` as fits into the caller's buffer, and ends it with a NUL.
 pub(crate) fn copy_text(text: &str, buffer: *mut c_char, cap: usize) {
     guard!((), [target = buffer(buffer.cast::<u8>(), cap)] {
         if let Some((last, room)) = target.split_last_mut() {
@@ -284,7 +284,7 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
     validate_chain: i32,
     check_revocation: i32,
 ) -> rsl_status {
-    // A text that is no UTF-8 is a malformed thumbprint, which must not leave connections in plaintext.
+    // A text that is not UTF-8 counts as a malformed thumbprint, so that it cannot leave the connections in plain text.
     guard!(status, [a = any_text_or_null(a_or_null), b = any_text_or_null(b_or_null)] {
         // An empty entry of a configuration file sets no thumbprint [HARD-704].
         let [a, b] = [a.as_deref(), b.as_deref()].map(|text| text.filter(|text| !text.is_empty()));
@@ -318,8 +318,8 @@ pub unsafe extern "C" fn rsl_tls_set_subjects(
     })
 }
 
-/// A subject with its list. One without a list is not left out, but refused for its empty list: the service has asked for
-/// TLS.
+/// Pairs a subject with its list of issuers. A subject without a list gets an empty list and is then refused. It must
+/// not be left out, because the service has asked for TLS.
 fn with_issuers<'a>(subject: Option<&'a str>, issuers: Option<&'a str>) -> Option<(&'a str, &'a str)> {
     subject.filter(|subject| !subject.is_empty()).map(|subject| (subject, issuers.unwrap_or_default()))
 }

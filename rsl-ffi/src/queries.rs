@@ -1,4 +1,4 @@
-//! What a machine is asked.
+//! The calls that ask a machine about its state.
 
 use std::ffi::c_char;
 
@@ -177,7 +177,7 @@ pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut 
             return Err(Fail::new(RSL_E_ARGUMENT, "struct_size is too small for a field"));
         }
         let mut stats = machine.machine.require(Replica::take_stats)?;
-        // Voting is the wait for other members [API-30].
+        // The voting time is the wait for other members, so a sole member reports none [API-30].
         if machine.machine.require(Replica::configuration)?.1.nodes.len() == 1 {
             stats.voting = Span::default();
         }

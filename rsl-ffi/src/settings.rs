@@ -167,7 +167,8 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());
     if setup.reloads_by_default() {
-        // Members whose LoadState counts on a new object diverge without any other sign [CABI-55].
+        // If `LoadState` relies on getting a new object, the members diverge without any other sign, so this warning is
+        // needed [CABI-55].
         crate::log::warn_and_notify(
             "with the defaults for new services, LoadState is called again on a used object and must replace its whole state. \
              If it does, set reload_in_place to on; otherwise call UseRSLFastDefaults (rsl_machine_use_fast_defaults) instead",

@@ -1,4 +1,4 @@
-//! Structs that start with `struct_size`: older and newer callers in, and out [CABI-7].
+//! Reads and writes structs that start with `struct_size`, for callers built against older or newer headers [CABI-7].
 
 use crate::codes::RSL_E_ABI;
 use crate::guard::Fail;
@@ -12,7 +12,7 @@ use crate::types::{
 /// # Safety
 /// `repr(C)`, starts with `struct_size: u32`, valid with all bytes zero, no padding that is read, no destructor.
 pub(crate) unsafe trait Sized32: Copy {
-    /// Bytes that every version has.
+    /// The size that every version of the struct has at least.
     const LEAST: usize = 8;
 }
 
@@ -41,7 +41,7 @@ unsafe impl Sized32 for rsl_exit_policy {
 // SAFETY: as above.
 unsafe impl Sized32 for crate::callbacks::rsl_callbacks {}
 
-/// No struct will ever be larger; keeps a wild size from being read.
+/// No struct will ever be larger. The limit keeps a garbage size from being used for a read.
 const MOST: usize = 64 * 1024;
 
 fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
@@ -56,7 +56,8 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
     Ok(size)
 }
 
-/// Reads a struct of the caller's size: what is missing is zero, what is more has to be zero.
+/// Reads a struct of the caller's size. Fields that the caller's struct lacks are zero, and bytes beyond the known
+/// fields must be zero.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading as many bytes as its first field says.
@@ -109,7 +110,7 @@ pub(crate) struct OutSized<T> {
 }
 
 impl<T: Sized32> OutSized<T> {
-    /// The caller's size: the distance of the elements of an array.
+    /// The size of the caller's struct, which is also the distance between the elements of an array.
     pub(crate) const fn size(&self) -> usize {
         self.size
     }

@@ -1,7 +1,7 @@
 //! Standard output and standard error, which belong to the application. Writing there never ends the process [HARD-581].
 //!
-//! `println!` and `eprintln!` panic where the disk is full or the reader is gone. And the application may have left SIGPIPE
-//! as the system sets it, so that a write to a pipe without a reader kills the process.
+//! `println!` and `eprintln!` panic if the disk is full or the reader is gone. The application may also have kept the
+//! default action for SIGPIPE, so that a write to a pipe without a reader kills the process.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +11,8 @@ use rsl_core::types::Escaped;
 /// Lines for standard error that could not be written.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
-/// Writes a line to standard error that is not the first after `lost` others. Lines that cannot be written are counted, and the
-/// next one that can says how many.
+/// Writes a line to standard error. `lost` is the number of lines that were dropped before it. Lines that cannot be
+/// written are counted too, and the next successful write reports the total.
 pub(crate) fn error_line(text: &str, lost: u64) {
     let lost = lost + LOST.swap(0, Ordering::Relaxed);
     let missing = if lost == 0 {
@@ -29,7 +29,7 @@ pub(crate) fn error_line(text: &str, lost: u64) {
 
 /// Writes a line to standard output, if it can be written.
 pub(crate) fn output_line(text: &str) {
-    // The line is for people who look; the log has it, too.
+    // A failure is ignored: the line is only a convenience, and the log has it too.
     let _ = without_signal(|| {
         let mut out = io::stdout().lock();
         out.write_all(format!("{}\n", Escaped(text)).as_bytes())?;
@@ -43,7 +43,7 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     write()
 }
 
-/// Writes while this thread does not take SIGPIPE; one that the write raises is taken back.
+/// Writes with SIGPIPE blocked on this thread, and discards a SIGPIPE that the write raises.
 #[cfg(unix)]
 fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     use std::mem::MaybeUninit;

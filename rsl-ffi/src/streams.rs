@@ -31,12 +31,13 @@ pub struct rsl_writer {
 const MAX_PATH: usize = 65_534;
 /// Legacy reads a file without blocks in windows of this size, which begin at its multiples in the file.
 const WINDOW: u64 = 4 << 20;
-/// The pieces of state that pointers can point into. Legacy has one block, or four windows and a buffer for a read across two.
+/// How many pieces of the state stay valid for returned pointers. The legacy library keeps one block, or four windows
+/// and a buffer for a read that spans two windows.
 const PIECES: usize = 5;
 const SKIP: usize = 1 << 20;
 
 enum Source<'a> {
-    /// In `load_state`: the library's.
+    /// In `load_state`: the library's reader.
     State(&'a mut dyn StateReader),
     /// Opened by the application, with its path.
     File(Box<CheckpointReader>, PathBuf),
@@ -51,7 +52,8 @@ pub(crate) struct Reader<'a> {
     /// The bytes of state in a block; `None` in a file without blocks.
     block_len: Option<u64>,
     header_len: u64,
-    /// What `rsl_reader_data_pointer` has pointed into, the newest last. The application may write there [API-33].
+    /// The pieces that `rsl_reader_data_pointer` has returned pointers into, the newest last. The application may write
+    /// to them [API-33].
     pieces: VecDeque<Vec<u8>>,
     /// The offsets of the newest piece, while further pointers go into it.
     held: Option<Range<u64>>,
@@ -98,12 +100,13 @@ impl<'a> Reader<'a> {
         needed > self.size - self.position
     }
 
-    /// Up to `want` bytes in a piece; less where a block ends [API-33].
+    /// Returns up to `want` bytes inside a piece, and advances the position. It returns fewer bytes where a block
+    /// ends [API-33].
     fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
         let (position, wanted) = (self.position, self.position.saturating_add(want));
         let piece = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
-            // An offset and its address have the same alignment.
+            // The piece starts at a multiple of 64, so that an offset and its address have the same alignment.
             None => {
                 let in_file = self.header_len + wanted.min(self.size);
                 position / 64 * 64..in_file.next_multiple_of(WINDOW) - self.header_len
@@ -121,7 +124,7 @@ impl<'a> Reader<'a> {
         self.pieces.back_mut().and_then(|piece| piece.get_mut(range)).ok_or(io::ErrorKind::InvalidData.into())
     }
 
-    /// Reads a new piece, into the memory of the oldest one if there are enough. Returns its offset.
+    /// Reads a new piece, and returns its offset. Once there are `PIECES` pieces, it reuses the memory of the oldest.
     fn load(&mut self, piece: Range<u64>) -> io::Result<u64> {
         self.held = None;
         let oldest = if self.pieces.len() == PIECES { self.pieces.pop_front() } else { None };
@@ -135,7 +138,7 @@ impl<'a> Reader<'a> {
         Ok(self.held.insert(piece).start)
     }
 
-    /// Moves on; every block passed is verified [API-37].
+    /// Skips `count` bytes, and verifies every block that it passes [API-37].
     fn skip(&mut self, count: u64) -> rsl_win32 {
         let past_end = count > self.size - self.position;
         let mut left = count.min(self.size - self.position);
@@ -151,7 +154,7 @@ impl<'a> Reader<'a> {
         if past_end { RSL_WIN32_HANDLE_EOF } else { RSL_WIN32_OK }
     }
 
-    /// [API-38] [HARD-527] [HARD-528] [HARD-529]
+    /// Moves to `offset`, or to the end if `offset` is beyond it [API-38] [HARD-527] [HARD-528] [HARD-529].
     fn seek(&mut self, offset: u64) -> rsl_win32 {
         let (from, target) = (self.position, offset.min(self.size));
         // A piece that the reader has left is read again, without what the application wrote into it.
@@ -166,7 +169,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A stream result from a body that may also fail for its arguments.
+/// Stores the Win32 code of a stream function, whose guard may also fail because of the arguments.
 fn answer(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
     *result = code;
     Ok(())
@@ -360,9 +363,9 @@ pub unsafe extern "C" fn rsl_reader_path(reader: *const rsl_reader) -> *const c_
 }
 
 enum Sink<'a> {
-    /// In `try_save_state`: the library's.
+    /// In `try_save_state`: the library's writer.
     State(&'a mut dyn Write),
-    /// A file made like another one.
+    /// A new checkpoint file, modelled on an existing one.
     File(Box<CheckpointRewrite>),
 }
 
@@ -379,7 +382,7 @@ impl<'a> Writer<'a> {
         Writer { sink: Sink::State(state), closed: false, failed: None }
     }
 
-    /// How writing went.
+    /// The first write error, if there was one.
     pub(crate) fn result(&self) -> Result<(), rsl_win32> {
         self.failed.map_or(Ok(()), Err)
     }
@@ -396,7 +399,7 @@ impl<'a> Writer<'a> {
             Sink::File(file) => file.write_all(bytes),
         };
         let Err(error) = written else { return RSL_WIN32_OK };
-        // The application gets only a number.
+        // The application gets only an error number, so the reason is logged here.
         tracing::warn!(%error, "the state cannot be written");
         *self.failed.insert(win32(&error))
     }

@@ -68,7 +68,7 @@ fn default_stack_size() -> usize {
     size
 }
 
-/// What the linker has written into the header of the program.
+/// The stack size that the linker has written into the header of the program.
 #[cfg(windows)]
 fn default_stack_size() -> usize {
     /// Where the DOS header has the offset of the PE header.
@@ -106,7 +106,8 @@ pub(crate) fn uptime() -> std::time::Duration {
 /// threads. What it has written to C streams is not lost.
 #[cfg(unix)]
 pub(crate) fn exit_process(code: i32) -> ! {
-    /// A thread that waits for input holds the lock of its stream for ever. Standard input is the last one to be flushed.
+    /// The longest wait for the flush. A thread that waits for input holds the lock of its stream for ever. Standard
+    /// input is flushed last, so the other streams are written by then.
     const FLUSHING: std::time::Duration = std::time::Duration::from_millis(500);
     let (flushing, flushed) = std::sync::mpsc::channel::<()>();
     let flush = move || {

@@ -1,4 +1,4 @@
-//! The operator's word for a directory that is empty or has lost data [CABI-57].
+//! Vouching for a directory that is empty or has lost data [CABI-57].
 
 use std::ffi::c_char;
 use std::io::ErrorKind;

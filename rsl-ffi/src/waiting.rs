@@ -11,7 +11,7 @@ type Wait = (usize, usize);
 
 static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());
 
-/// The waits of this thread, until it is dropped.
+/// The waits of this thread. They are registered until this value is dropped.
 pub(crate) struct Waiting(Vec<Wait>);
 
 fn address(machine: &Machine) -> usize {

@@ -57,7 +57,7 @@ pub unsafe extern "C" fn rsl_replica_add_member(
         let added = Member::new(id, address).map_err(|error| Fail::argument(error.to_string()))?;
         let added = if is_voting == 0 { added.non_voting() } else { added };
         replica.spawn((done, ctx), async |member| {
-            // It has two steps, and the member stays without a vote if the second one fails.
+            // Adding a member has two steps. If the second step fails, the member stays in the set without a vote.
             Outcome { is_not_executed: false, ..member.add_member(added).await.into() }
         })
     })

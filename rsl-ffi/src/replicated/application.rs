@@ -29,7 +29,7 @@ pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
         .filter(|_| microseconds != u64::MAX)
 }
 
-/// Tells that the last callback has returned.
+/// Signals that the application's last callback has returned.
 #[derive(Debug, Default)]
 pub(super) struct Released(Mutex<bool>, Condvar);
 
@@ -39,7 +39,8 @@ impl Released {
     }
 }
 
-/// Everything that may still call the application holds it.
+/// The application's callbacks. Everything that may still call the application holds this table, and dropping it
+/// releases the application.
 pub(crate) struct Table {
     pub(super) application: rsl_application,
     pub(super) released: Arc<Released>,
@@ -62,7 +63,7 @@ impl Drop for Table {
 }
 
 impl Table {
-    /// Releases the application also if it is refused.
+    /// Checks the callbacks. The application is released even if its table is refused.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
         let (table, has) = (Arc::new(Table { application, released: Arc::default() }), application);
         let (is_on_disk, has_snapshots) = (table.is_on_disk(), has.snapshot.is_some());
@@ -103,7 +104,7 @@ impl Table {
         }
     }
 
-    /// `store` counts only for a state on disk.
+    /// Creates a state of the application. `store` is used only for a state on disk.
     pub(super) fn create(self: &Arc<Self>, store: &Path) -> Foreign {
         let (store, mut state) = (self.is_on_disk().then(|| c_path(store)), null_mut());
         let store = store.as_ref().map_or(null(), |store| store.as_ptr());
@@ -161,7 +162,7 @@ impl Drop for Transaction<'_> {
     }
 }
 
-/// A command up to this length needs no memory of its own.
+/// A command up to this length needs no allocation.
 pub(super) const SHORT: usize = 128;
 
 /// A command, with the version of the set that it needs.
@@ -179,13 +180,13 @@ impl Codec for Command {
         Ok(Command { bytes: SmallVec::from_slice(bytes), required_version: 0 })
     }
 
-    /// Only the wrapper can tell whether the bytes can be read.
+    /// Only the language wrapper can tell whether the bytes can be read.
     fn seal(&self, _: &[u8], _: bool) -> io::Result<&'static [u8]> {
         Ok(&[])
     }
 }
 
-/// A short one needs no memory of its own, which another thread would have to free.
+/// The answer to a command. A short answer needs no allocation, which another thread would have to free.
 #[derive(Default)]
 pub(super) struct Answer(pub(super) SmallVec<[u8; 32]>);
 
@@ -199,8 +200,8 @@ impl Codec for Answer {
     }
 }
 
-/// A state, or the reason why there is none. The core cannot take a failure of `create` or of `use_version` after a load, so each later
-/// use reports it.
+/// A state of the application, or the reason why there is none. The core cannot handle a failure of `create`, or of
+/// `use_version` after a load, so each later use of the state reports that failure.
 pub(super) struct Foreign {
     table: Arc<Table>,
     object: Result<Arc<Object>, String>,

@@ -11,11 +11,11 @@ use super::rsl_applying;
 use crate::codes::{RSL_E_CALLBACK, RSL_E_IO, RSL_E_REENTRANT, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
-/// What the calling thread is in. The later ones allow less.
+/// The kind of callback that the calling thread is inside. Later variants allow fewer calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Inside {
     Nothing,
-    /// The completion of a call. Later ones wait for it.
+    /// The completion of a call. Later completions wait for it.
     Completion,
     /// A callback that has a state locked.
     State,
@@ -34,7 +34,7 @@ impl Inside {
         INSIDE.get()
     }
 
-    /// `callback` is foreign code, which does not unwind.
+    /// Runs `callback` with the thread marked as inside it. `callback` is foreign code, which does not unwind.
     pub(super) fn call<T>(self, callback: impl FnOnce() -> T) -> T {
         let outer = INSIDE.replace(self.max(Inside::now()));
         let result = callback();
@@ -136,7 +136,7 @@ pub struct rsl_input {
     failure: Option<io::Error>,
 }
 
-/// Calls a callback that writes. A failed write counts, whatever the callback makes of it.
+/// Calls a callback that writes. A failed write is an error, whatever the callback returns.
 pub(super) fn writing(
     name: &str,
     into: &mut dyn Write,
@@ -155,7 +155,8 @@ pub(super) fn written(name: &str, callback: impl FnOnce(*mut rsl_output) -> i32)
     writing(name, &mut bytes, callback).map(|()| bytes)
 }
 
-/// Calls a callback that reads. A failed read counts, so that it is never taken for the end of the state.
+/// Calls a callback that reads. A failed read is an error whatever the callback returns, so that it is never mistaken
+/// for the end of the state.
 pub(super) fn reading(
     name: &str,
     from: &mut dyn Read,
@@ -168,7 +169,7 @@ pub(super) fn reading(
     input.failure.map_or(result, Err)
 }
 
-/// Runs a step unless an earlier one has failed, and keeps its failure, also a panic.
+/// Runs a step unless an earlier step has failed. Records in `failure` if this step fails or panics.
 fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>) -> Result<T, Fail> {
     let result = match failure.replace(io::ErrorKind::Other.into()) {
         Some(earlier) => Err(earlier),

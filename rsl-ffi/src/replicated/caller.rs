@@ -20,7 +20,8 @@ use super::waits::LAST_WAIT;
 use crate::fatal::c_text;
 use crate::guard::{Fail, panic_text};
 
-/// The thread ends after the last clone, and each call in flight has one.
+/// A handle of the thread that completes calls. The thread ends when the last clone is dropped, and each call in flight
+/// holds a clone.
 #[derive(Clone)]
 pub(super) struct Caller(Arc<Thread>);
 
@@ -37,7 +38,7 @@ pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Op
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
-        // Every call with a completion begins here. One that can be cancelled sets its own number afterwards.
+        // Every call with a completion begins here. A call that can be cancelled sets its own number afterwards.
         LAST_WAIT.set(0);
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
@@ -82,14 +83,14 @@ impl Done {
     }
 }
 
-/// Even a call that panics is completed.
+/// Polls a call, and turns a panic into an outcome, so that even a call that panics is completed.
 fn poll<F: Future<Output = Outcome>>(call: Pin<&mut F>, context: &mut Context<'_>) -> Poll<Outcome> {
     catch_unwind(AssertUnwindSafe(|| call.poll(context))).unwrap_or_else(|payload| {
         Poll::Ready(Outcome::failure(RSL_OUTCOME_UNKNOWN, panic_text(&*payload), false))
     })
 }
 
-/// Continues at the next poll.
+/// Yields once, and continues at the next poll.
 async fn give_way() {
     let mut has_waited = false;
     poll_fn(|context| {
@@ -103,7 +104,7 @@ async fn give_way() {
 }
 
 impl Caller {
-    /// The application is not released before the thread has completed every call.
+    /// Starts the thread. It holds `table`, so that the application is not released before every call is completed.
     pub(super) fn start(table: &Arc<Table>) -> Result<Caller, Fail> {
         let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -139,7 +140,8 @@ impl Caller {
         Arc::clone(&self.0.stopwatch)
     }
 
-    /// A task of tokio could not begin on another thread. The future is made inside the task, which would otherwise have room for it twice.
+    /// Makes the task of a call. It is not a task of tokio, because such a task could not begin on the caller's thread.
+    /// The future is created inside the task, which would otherwise need room for it twice.
     fn task<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -157,14 +159,14 @@ impl Caller {
                 })
                 .await
             };
-            // The first poll may be inside the function that has begun the call.
+            // The first poll may run inside the function that has begun the call, where the completion must not run.
             if polls == 1 {
                 give_way().await;
             }
             done.complete(&outcome);
             drop(self);
         };
-        // The thread outlives every call, so it takes each one.
+        // The thread outlives every call, so the send cannot fail.
         let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send(call)));
         task.detach();
         runnable
@@ -179,7 +181,8 @@ impl Caller {
         self.task(call, done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a call that runs no callback. It begins here, so the thread wakes only for its end.
+    /// Like [`spawn`](Self::spawn), for a call that runs no callback. The call begins on the calling thread, so the
+    /// completing thread wakes only for its end.
     pub(super) fn begin<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,

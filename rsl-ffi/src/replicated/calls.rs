@@ -32,7 +32,7 @@ impl rsl_replica {
         Ok(())
     }
 
-    /// The same for a call without an effect, which can be cancelled.
+    /// Like `spawn`, for a call that has no effect and so can be cancelled.
     pub(super) fn spawn_wait<F: Future<Output: Into<Outcome>> + Send + 'static>(
         &self,
         (done, ctx): (rsl_done_fn, *mut c_void),
@@ -73,7 +73,8 @@ pub unsafe extern "C" fn rsl_replica_write(
         let id = (write.flags & RSL_WRITE_ONCE != 0).then_some(RequestId { client: write.client, number: write.number });
         let (is_at_leader, required_version) = (write.flags & RSL_WRITE_AT_LEADER != 0, write.required_version);
         let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
-        // What finds no room is not even copied. For a short command the question would cost more than the copy.
+        // A long command that the queue has no room for is not even copied. For a short command, the check would cost
+        // more than the copy.
         let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
         let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
         if write.flags == RSL_WRITE_KEY {
@@ -95,7 +96,7 @@ pub unsafe extern "C" fn rsl_replica_write(
                 (None, false) => member.write_anywhere(command, timeout).await,
                 (Some(id), false) => member.write_once_anywhere(id, command, timeout).await,
                 (None, true) => member.write(command).await,
-                // It is the largest future, whose room every write would have.
+                // This future is boxed because it is the largest. Otherwise every write would need room for it.
                 (Some(id), true) => Box::pin(member.write_once(id, command)).await,
             }
             .into()

@@ -55,7 +55,7 @@ impl Table {
         }
     }
 
-    /// Takes an entry with a level of the process's log.
+    /// Writes an entry to this replica's log. `of_process` is its level in the numbering of the process-wide log.
     pub(crate) fn write(&self, of_process: i32, title: &str, fields: &str) {
         let level = match of_process {
             LEVEL_DEBUG => RSL_ENTRY_DEBUG,

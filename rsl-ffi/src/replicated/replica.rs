@@ -17,9 +17,9 @@ use crate::fatal::c_text;
 use crate::guard::{self, Fail};
 use crate::system;
 
-/// A member that runs, with the thread of its calls.
+/// A running member, with the thread that completes its calls.
 pub(super) type Running = (Replicated<Foreign>, Caller);
-/// Empty while the member is stopped.
+/// Holds the running member. It is empty while the member is stopped.
 pub(super) type Slot = Arc<RwLock<Option<Running>>>;
 
 /// One member of a set.
@@ -51,7 +51,8 @@ pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result
     Named::new(settings.iter().map(pair).collect::<Result<_, Fail>>()?).map_err(wrong_setting)
 }
 
-/// A child of `fork` has none of the library's threads, so whatever waits for one would wait for ever.
+/// Fails in a child of `fork`. Such a child has none of the library's threads, so a call that waits for one of them
+/// would wait for ever.
 pub(super) fn check_process() -> Result<(), Fail> {
     if system::is_forked() {
         return Err(Fail::new(
@@ -88,7 +89,8 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let settings = bindings::with_completions(settings, caller.stopwatch());
     let create =
         (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
-    // This thread may be that of another replica's calls, where no runtime can be entered.
+    // The start runs as a task, because this thread may be the one that completes another replica's calls, where no
+    // runtime can be entered.
     let (sender, started) = mpsc::channel();
     caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });
     let member =

@@ -59,7 +59,8 @@ impl rsl_test_set {
         self.caller.runtime().block_on(step)
     }
 
-    /// Runs a step that stops one member, or any. A stop waits until nothing refers to the member.
+    /// Runs a step that stops `member`, or that may stop any member if it is `None`. The slots are emptied first,
+    /// because a stop waits until nothing refers to the member.
     fn change<T>(
         &self,
         member: Option<usize>,
@@ -87,7 +88,7 @@ fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> St
         // SAFETY: the application has given both for this call, and the state is locked for reading.
         let text =
             foreign.state().and_then(|state| written("view", |into| unsafe { view(ctx, state, into) }));
-        // Other bytes than UTF-8 must not look alike.
+        // Bytes that are not UTF-8 are escaped, so that different views cannot look alike.
         String::from_utf8(or_fail(text)).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string())
     })
 }

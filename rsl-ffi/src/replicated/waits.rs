@@ -15,7 +15,7 @@ use super::RSL_OUTCOME_CANCELLED;
 use super::caller::Outcome;
 use super::replica::check_process;
 
-/// Dropping a sender cancels its wait.
+/// The open waits, by number. Dropping a sender cancels its wait.
 struct Open {
     last: u64,
     waits: BTreeMap<u64, oneshot::Sender<()>>,
@@ -30,11 +30,11 @@ thread_local! {
 
 fn close(number: u64) {
     let sender = OPEN.lock().waits.remove(&number);
-    // It wakes the call, which must not happen under the lock.
+    // Dropping the sender wakes the call, which must not happen under the lock.
     drop(sender);
 }
 
-/// Its number is open until it is dropped.
+/// A call that can be cancelled. Its number is valid until the wait is dropped.
 pub(super) struct Wait {
     pub(super) number: u64,
     cancelled: oneshot::Receiver<()>,
@@ -56,8 +56,8 @@ impl Wait {
         Wait { number, cancelled }
     }
 
-    /// The outcome of the call that `begin` makes, unless the wait is cancelled first. Many waits may be cancelled before the thread of the
-    /// calls gets to them, and those need no memory for their calls.
+    /// The outcome of the call that `begin` makes, unless the wait is cancelled first. Many waits may be cancelled
+    /// before the completing thread gets to them, so the call is allocated only when it begins.
     pub(super) async fn run<F: Future<Output: Into<Outcome>>>(
         mut self,
         begin: impl FnOnce() -> F,

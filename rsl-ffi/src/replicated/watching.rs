@@ -35,7 +35,7 @@ async fn portion(
         outcome.commands.push(applied);
         outcome.answers.push(answer.map(|bytes| Answer(bytes.into())));
         next_positions.push(bindings::named_position(&stream).into());
-        // A failure here comes again with the next call.
+        // An error is ignored here, because the next call gets it again.
         if outcome.commands.len() < PORTION
             && let Poll::Ready(Ok(more)) =
                 std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
@@ -122,7 +122,7 @@ pub unsafe extern "C" fn rsl_replica_leader_changed(
     })
 }
 
-/// What a member does, as the C ABI has it.
+/// A member's progress, as a struct of the C ABI.
 pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_replica_progress {
     rsl_replica_progress {
         struct_size: u32::try_from(size_of::<rsl_replica_progress>()).unwrap_or(0),
