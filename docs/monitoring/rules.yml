@@ -179,7 +179,7 @@ groups:
           description: "The replica's messages name the files. Leave it running, so that it can replace them. Then replace the disk."
           runbook: "docs/RECOVERY.md#a-damaged-log"
       - alert: RslCheckpointOld
-        expr: rsl_log_bytes > 1e9 unless time() - rsl_checkpoint_timestamp_seconds <= 86400
+        expr: rsl_log_bytes > 1e9 unless time() - rsl_checkpoint_timestamp_seconds <= 86400 unless rsl_log_bytes < 1.2 * rsl_checkpoint_bytes
         for: 1h
         labels:
           severity: warning

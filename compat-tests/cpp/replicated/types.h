@@ -129,6 +129,14 @@ inline void types() {
     leaf->children[""];
     CHECK(thrown([&tree] { saved(tree); }).find("more than 4096 structs") != std::string::npos && digest_of(tree) != 0);
 
+    // Bytes are taken a word at a time, and a later build may still widen them.
+    std::set<std::uint64_t> of_texts;
+    for (std::string text; text.size() < 20; text += text.size() % 3 ? '\0' : '\xff') {
+        const std::vector<unsigned char> bytes(text.begin(), text.end());
+        CHECK(digest_of(text) == digest_of(std::vector<std::uint64_t>(bytes.begin(), bytes.end())) && of_texts.insert(digest_of(text)).second);
+    }
+    CHECK(digest_of(std::vector{1, 256}) != digest_of(std::vector{256, 1}));
+
     std::mt19937_64 random(1);
     std::vector<std::uint64_t> digests;
     for (int round = 0; round < 300; ++round) {

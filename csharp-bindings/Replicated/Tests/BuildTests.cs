@@ -28,6 +28,30 @@ static class BuildTests
         Equal(832113643452037984UL, known.Digest());
     }
 
+    /// <summary>Texts and bytes are taken in steps, so each length has its own way through the digest [V7-60].</summary>
+    [Test]
+    static Task EachByteCountsInTheDigest()
+    {
+        HashSet<ulong> all = [];
+        for (int length = 1; length < 400; length++)
+        {
+            foreach (int at in new HashSet<int> { 0, length / 2, length - 1 })
+            {
+                byte[] bytes = new byte[length];
+                bytes[at] = 1;
+                ulong digest = new Holder<byte[]>(bytes).Digest();
+                Equal(new Holder<string>(Convert.ToBase64String(bytes)).Digest(), digest);
+                Equal(true, all.Add(digest));
+            }
+        }
+        return Task.CompletedTask;
+    }
+
+    sealed class Holder<T> : JsonState<Dictionary<int, T>>
+    {
+        internal Holder(T value) => Data[1] = value;
+    }
+
     [Test]
     static async Task ANewServiceWritesEnumsByNameAndEveryServiceReadsBoth()
     {

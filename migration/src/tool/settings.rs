@@ -81,7 +81,7 @@ write the value without a unit.
 
 const FOOT: &str = "`rsl settings` prints this page from `rsl-core/src/settings/table.rs`.";
 
-/// List all settings with their defaults and limits, as Markdown.
+/// List the settings of a replica with their defaults and limits, as Markdown.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {}
 

@@ -1,4 +1,4 @@
-//! All decisions of a replica, without threads, sockets or clocks. The replica, the simulator and the model check run this code.
+//! The decisions of a replica, without threads, sockets or clocks. The replica, the simulator and the model check run this code.
 //!
 //! A node has two halves, which run concurrently and share a [`NodeState`]:
 //!

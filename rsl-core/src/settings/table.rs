@@ -43,7 +43,7 @@ settings! {
         /// one at this interval.
         checkpoint_query_interval: Duration = "5 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_cPQueryRetryIntervalSec";
         /// A replica saves a checkpoint at this interval, even if its log is short. With `off` or zero, the replica saves a checkpoint only
-        /// when its log file reaches `max_log_len`.
+        /// as its log grows.
         max_checkpoint_interval: Duration = "0 s", in "0 s" ..= "9223372036854775807 s", legacy "m_maxCheckpointIntervalSec";
         /// After a membership change, a replica invites the listed members to join the changed set. It repeats the invitation at this
         /// interval.
@@ -199,7 +199,7 @@ settings! {
         stop_if_answers_differ: bool = "off", by bool;
         /// Before a checkpoint of a `Replicated` state in memory counts, the member loads it into a fresh object and compares the digests.
         /// Meanwhile the process holds the state twice. With `off`, a `save` or `load` that loses data can cost you the logs that still
-        /// had that data.
+        /// had that data. A running member then also drops its old state before it loads a copy, and local reads wait for that load.
         prove_checkpoints: bool = "on", by bool;
         /// A build of a `Replicated` service must reproduce the digests that earlier builds have put into the log. If you have changed the
         /// digest on purpose, set this to the version of the service that made the change. The digests of lower versions are then ignored.
@@ -207,7 +207,7 @@ settings! {
         /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;
         /// A full log file causes a checkpoint only once the log since the last checkpoint has half of that checkpoint's size. A large
-        /// state is then saved less often, and a restart applies more of the log.
+        /// state is then saved less often, and a restart applies more of the log. A disk without room for two more checkpoints ends the wait.
         space_checkpoints: bool = "off", new "on", by bool;
         /// After copying a checkpoint or transferring leadership, a replica has to restart. With this setting, the replica restarts inside
         /// the running process instead of shutting down. It aborts its pending requests, and a former primary calls `notify_status(false)`.

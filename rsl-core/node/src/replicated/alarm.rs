@@ -8,7 +8,7 @@ use super::{Kind, Time};
 
 /// The longest pause between two polls, because the clock may be set meanwhile.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause before the next request, unless the application names another time.
+/// The shortest pause before the next request, unless the application names another time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// When the application wants a batch, and the time of its last batch.
@@ -33,7 +33,11 @@ impl Alarm {
             return (None, if is_leader { RETRY_INTERVAL } else { MAX_POLL_INTERVAL });
         };
         match self.at.filter(|_| is_leader) {
-            Some(at) if at <= now.max(self.reached) => (Some(Kind::Alarm.bare(Some(now))), RETRY_INTERVAL),
+            Some(at) if at <= now.max(self.reached) => {
+                // While a save or a digest pauses execution, further requests would only pile up in the log.
+                let overdue = Duration::from_micros(now.0.saturating_sub(at.max(self.reached).0));
+                (Some(Kind::Alarm.bare(Some(now))), (overdue / 2).clamp(RETRY_INTERVAL, MAX_POLL_INTERVAL))
+            }
             Some(at) => (None, MAX_POLL_INTERVAL.min(Duration::from_micros(at.0 - now.0))),
             None => (None, MAX_POLL_INTERVAL),
         }
@@ -51,6 +55,7 @@ mod tests {
         assert!(alarm.update(Alarm { at: Some(Time(10)), reached: Time(1) }));
         assert_eq!(alarm.poll(Some(Time(7)), true), (None, Duration::from_micros(3)));
         assert_eq!(alarm.poll(Some(Time(10)), true), due(10));
+        assert_eq!(alarm.poll(Some(Time(600_010)), true).1, 3 * RETRY_INTERVAL);
         assert_eq!(alarm.poll(Some(Time(10)), false), (None, MAX_POLL_INTERVAL));
         assert!(!alarm.update(Alarm { reached: Time(10), ..alarm }));
         assert_eq!(alarm.poll(Some(Time(7)), true), due(7));

@@ -11,8 +11,8 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
-use std::mem;
 use std::time::Duration;
+use std::{iter, mem};
 
 use bytes::Bytes;
 
@@ -56,12 +56,14 @@ struct Batch {
     /// The requests of the batch. An entry is `None` once its caller has given up.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
-    /// The checksum of each payload.
+    /// The checksum of each payload. Empty until a request of another caller passes, because only then are they needed.
     checksums: Vec<u64>,
     /// The last decree that had passed at this replica when the batch was first sent.
     after: Decree,
     /// Whether the primary is known to have received the batch.
     has_arrived: bool,
+    /// Whether the batch was sent more than once.
+    was_resent: bool,
     /// The decree in which the primary has placed the batch, and the index of the batch's first request in that decree.
     place: Option<(Decree, usize)>,
 }
@@ -107,13 +109,17 @@ impl Forwarder {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
         let was_seen = |checksum: u64| {
             let Entry::Occupied(mut entry) = self.sightings.entry(checksum) else {
-                unreachable!("every sent request is counted")
+                unreachable!("every checksum of a batch is counted")
             };
             entry.get_mut().0 -= 1;
             let (_, seen) = if entry.get().0 == 0 { entry.remove() } else { *entry.get() };
             seen > batch.after
         };
-        batch.writes.into_iter().zip(batch.checksums.into_iter().map(was_seen)).collect()
+        batch
+            .writes
+            .into_iter()
+            .zip(batch.checksums.into_iter().map(was_seen).chain(iter::repeat(false)))
+            .collect()
     }
 
     fn give_back(&mut self, number: u64, fate: Fate) {
@@ -148,7 +154,11 @@ impl Forwarder {
     fn give_up_unplaced(&mut self) {
         let has_passed =
             |batch: &Batch| batch.checksums.iter().any(|checksum| self.sightings[checksum].1 > batch.after);
-        let is_lost = |batch: &Batch| batch.has_arrived && batch.place.is_none() && has_passed(batch);
+        // The primary confirms a long batch when it queues it. Unless messages were lost, the place of that batch is still to come.
+        let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
+        let is_lost = |batch: &Batch| {
+            batch.has_arrived && batch.place.is_none() && has_missed(batch) && has_passed(batch)
+        };
         let lost: Vec<u64> =
             self.sent.iter().filter(|(_, batch)| is_lost(batch)).map(|(number, _)| *number).collect();
         lost.into_iter().for_each(|number| self.give_back(number, Fate::Unknown));
@@ -255,7 +265,10 @@ impl Forwarder {
         let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
         self.resend_at = moved_at.map_or(self.resend_at, |at| self.resend_at.max(at + cx.election_delay));
         if cx.now >= self.resend_at {
-            open.iter().rev().for_each(|number| self.send_batch(cx, out, proposer, *number));
+            for number in open.into_iter().rev() {
+                self.sent.entry(number).and_modify(|batch| batch.was_resent = true);
+                self.send_batch(cx, out, proposer, number);
+            }
         }
         while !self.waiting.is_empty() && self.has_room(cx) {
             let number = self.make_batch(cx);
@@ -312,10 +325,16 @@ impl Forwarder {
         let count = self.waiting.iter().take_while(fits).count().max(1);
         let writes: Vec<_> = self.waiting.drain(..count).map(Some).collect();
         let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
-        let checksums: Vec<u64> = payloads.iter().map(|payload| checksum(payload)).collect();
-        checksums.iter().for_each(|checksum| self.sightings.entry(*checksum).or_default().0 += 1);
         self.last += 1;
-        let batch = Batch { writes, payloads, checksums, after: cx.passed, has_arrived: false, place: None };
+        let batch = Batch {
+            writes,
+            payloads,
+            checksums: Vec::new(),
+            after: cx.passed,
+            has_arrived: false,
+            was_resent: false,
+            place: None,
+        };
         self.sent.insert(self.last, batch);
         self.last
     }
@@ -379,6 +398,23 @@ impl Forwarder {
         self.resend_at = cx.now + cx.election_delay;
     }
 
+    /// Notes which sent requests have the same bytes as these requests of other callers, which pass in `decree`.
+    fn note_sightings<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
+        let mut requests = requests.peekable();
+        if self.sent.is_empty() || requests.peek().is_none() {
+            return;
+        }
+        for batch in self.sent.values_mut().rev().take_while(|batch| batch.checksums.is_empty()) {
+            batch.checksums.extend(batch.payloads.iter().map(|payload| checksum(payload)));
+            batch.checksums.iter().for_each(|checksum| self.sightings.entry(*checksum).or_default().0 += 1);
+        }
+        for request in requests {
+            if let Some((_, seen)) = self.sightings.get_mut(&checksum(request)) {
+                *seen = decree;
+            }
+        }
+    }
+
     /// Finds this replica's forwarded requests in a vote that passes, and puts their tokens into `tokens`.
     pub(super) fn claim_requests(&mut self, cx: &Context, vote: &Vote, tokens: &mut Vec<RequestToken>) {
         let decree = vote.decree();
@@ -404,10 +440,8 @@ impl Forwarder {
                 self.give_back(number, Fate::Unknown);
             }
         }
-        for (request, _) in requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER)
-        {
-            self.sightings.get_mut(&checksum(request)).into_iter().for_each(|(_, seen)| *seen = decree);
-        }
+        let of_others = requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER);
+        self.note_sightings(decree, of_others.map(|(request, _)| *request));
         if cx.role != Role::Primary && is_proposal {
             self.give_up_unplaced();
         }

@@ -431,6 +431,12 @@ fn digests_tell_values_apart_and_never_change() {
         digest(&json!({})),
         digest(&vec![0]),
         digest(&vec![0, 0]),
+        digest(&vec![0; 7]),
+        digest(&vec![0; 8]),
+        digest(&vec![1, 256]),
+        digest(&vec![256, 1]),
+        digest(&vec![1, 0]),
+        digest(&vec![0, 1]),
         digest(&vec![vec![1], vec![]]),
         digest(&vec![vec![], vec![1]]),
         digest(&Some(None::<u8>)),
@@ -440,6 +446,8 @@ fn digests_tell_values_apart_and_never_change() {
         digest(&u64::MAX),
     ];
     assert_eq!(HashSet::from(different).len(), different.len());
+    let bytes = Vec::from_iter(0..=u8::MAX);
+    assert_eq!(digest(&bytes), digest(&Vec::from_iter(0..256_u64)), "a later build may widen a number");
     let sample =
         (Inner { rows: [(1, 2)].into() }, vec![Shape::Point, Shape::Line(-1, Some(2))], "text", 0.5, true);
     assert_eq!(digest(&sample), 7_369_310_677_392_941_002, "logs hold such digests");

@@ -6,6 +6,7 @@ mod changes;
 mod checkpoints;
 mod election_delay;
 mod guest;
+mod large;
 mod late;
 mod many;
 mod on_disk;

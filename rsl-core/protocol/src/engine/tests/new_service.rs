@@ -39,7 +39,7 @@ fn notice(cluster: &mut Cluster, member: u64, notice: Event) {
     replica.give(Vec::new());
 }
 
-fn forward(cluster: &mut Cluster, member: u64, token: u64, payload: &'static str) {
+fn forward(cluster: &mut Cluster, member: u64, token: u64, payload: impl Into<bytes::Bytes>) {
     let write = Write {
         payload: payload.into(),
         token: RequestToken(token),
@@ -213,5 +213,18 @@ fn callers_with_the_same_bytes_get_one_execution_each() {
         _ => None,
     });
     assert_eq!(requests.sum::<u32>(), 3);
+    assert!(cluster.replicas.iter().all(|(member, replica)| replica.ended() == [(*member, None)]));
+}
+
+/// The primary confirms a long batch before it gives it a place. Meanwhile the same bytes of another caller pass [V7-37].
+#[test]
+fn long_requests_with_the_same_bytes_get_their_answers() {
+    let (mut cluster, primary) = fast(None);
+    for member in [primary].into_iter().chain(others(primary)) {
+        forward(&mut cluster, member, member, vec![7; 64 << 10]);
+    }
+    // The next vote takes only the requests of one member.
+    notice(&mut cluster, primary, Event::VoteLimit(100 << 10));
+    cluster.run(DELAY / 4);
     assert!(cluster.replicas.iter().all(|(member, replica)| replica.ended() == [(*member, None)]));
 }

@@ -140,11 +140,12 @@ fn a_primary_whose_execution_hangs_makes_way_if_that_helps() {
     }
 }
 
-/// The primary gets a hundred votes a second, and its secondaries execute twenty [V7-41].
+/// The primary gets a hundred votes a second, and its secondaries execute twenty [V7-41] [V7-65].
 #[test]
 fn writes_slow_down_while_no_successor_is_near() {
-    for (slow, is_slowed) in [(2, true), (1, false)] {
+    for (slow, is_excused, is_slowed) in [(2, false, true), (1, false, false), (2, true, false)] {
         let (mut cluster, primary, others) = new_service(3, true);
+        member(&mut cluster, primary).give(vec![Event::ExcusesLag(is_excused)]);
         let slow = &others[..slow];
         slow.iter().for_each(|other| member(&mut cluster, *other).hold_execution = true);
         for token in 1..=2000 {

@@ -144,14 +144,17 @@ fn own_messages() -> Vec<(Named, Message)> {
         ),
         (
             Named::ServiceReport(sender(), report.clone()),
-            Message::Prepare(carrier(12, &reported, b"\0\0\0\0\0")),
+            Message::Prepare(carrier(12, &reported, b"\0\0\0\0\0\0")),
         ),
         (
-            Named::ServiceAnswer(sender(), ServiceReport { state: Some(state), ..report }),
+            Named::ServiceAnswer(
+                sender(),
+                ServiceReport { state: Some(state), digest_took: Some(Duration::from_micros(3)), ..report },
+            ),
             Message::Prepare(carrier(
                 13,
                 &reported,
-                &[b"\0\0\0\0\x01", stated.as_flattened(), b"\0"].concat(),
+                &[b"\0\0\0\0\x01", stated.as_flattened(), b"\0\x01\x03\0\0\0\0\0\0\0"].concat(),
             )),
         ),
         (

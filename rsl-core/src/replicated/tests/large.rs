@@ -1,0 +1,177 @@
+//! What a large state costs: pauses for digests, and objects in memory.
+
+use std::sync::atomic::AtomicU32;
+
+use parking_lot::Mutex;
+
+use super::*;
+use crate::node::replicated::{Alarm, Core, Host};
+use crate::node::{Checks, ServiceState};
+use crate::replicated::state::Typed;
+use crate::types::{self, Decree, SetId};
+
+/// A sum with a slow digest. Each object counts its own digests.
+#[derive(Default)]
+struct Slow {
+    sum: u64,
+    digests: AtomicU32,
+}
+
+impl Application for Slow {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, more: u64) {
+        self.sum += more;
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        self.sum.encode(into)
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        let mut bytes = [0; 8];
+        from.read_exact(&mut bytes).map(|()| self.sum = u64::from_le_bytes(bytes))
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        Some(self)
+    }
+}
+
+impl StateDigest for Slow {
+    fn digest(&self) -> StoreResult<u64> {
+        std::thread::sleep(Duration::from_millis(200));
+        self.digests.fetch_add(1, Ordering::SeqCst);
+        Ok(self.sum)
+    }
+}
+
+/// Each checkpoint needs an agreed digest [V7-65].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_takes_a_slow_digest_only_if_the_others_need_it() {
+    let mut set = TestSet::start(3, Slow::default)
+        .await
+        .with(|it| it.config(|config| config.election_delay(TEST_TIMEOUT / 20)))
+        .await;
+    let leader = set.leader().await;
+    let digests_at_checkpoint = async |set: &TestSet<Slow>| {
+        set.write(&1).await;
+        set.member(leader).checkpoint().await.unwrap();
+        set.member(leader).read_local(|slow| slow.digests.load(Ordering::SeqCst))
+    };
+    // The first digests confirm the members' states, and show how long a digest takes.
+    digests_at_checkpoint(&set).await;
+    let confirmed = digests_at_checkpoint(&set).await;
+    assert_eq!(digests_at_checkpoint(&set).await, confirmed);
+    set.stop((leader + 1) % 3).await;
+    assert!(digests_at_checkpoint(&set).await > confirmed);
+}
+
+/// A table that its constructor allocates. Each object has its own count, and all share the sum of the commands.
+struct Table {
+    slots: Vec<u8>,
+    shared: Arc<Mutex<u8>>,
+}
+
+impl Application for Table {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, more: u64) {
+        self.slots[0] += 1;
+        *self.shared.lock() += u8::try_from(more).unwrap();
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_all(&self.slots)?;
+        into.write_all(&[*self.shared.lock()])
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        assert_eq!(*self.shared.lock(), 0, "this would overwrite the state that executes");
+        from.read_exact(&mut self.slots)
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        Some(self)
+    }
+}
+
+impl StateDigest for Table {
+    fn digest(&self) -> StoreResult<u64> {
+        Ok(self.slots[0].into())
+    }
+}
+
+/// Data that the objects share is still noticed if it fills only later [V7-59].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_costly_first_object_ends_once_the_state_has_changed_without_it() {
+    for (len, first_command, objects) in [(1 << 20, 0, 1), (1 << 20, 1, 2), (16, 0, 2)] {
+        let sum = Arc::<Mutex<u8>>::default();
+        let shared = Arc::downgrade(&sum);
+        let create = move || Table { slots: vec![0; len], shared: shared.upgrade().unwrap() };
+        let set = TestSet::start(1, create).await;
+        set.write(&first_command).await;
+        set.member(0).checkpoint().await.unwrap();
+        assert_eq!(Arc::strong_count(&sum) - 1, objects, "{len} bytes, and {first_command} shared");
+        set.write(&1).await;
+        set.member(0).checkpoint().await.unwrap();
+    }
+}
+
+struct Alone(Arc<ServiceState>);
+
+impl Host for Alone {
+    fn now(&self) -> types::Instant {
+        types::Instant(0)
+    }
+
+    fn set_identity(&self) -> Option<SetId> {
+        None
+    }
+
+    fn set_alarm(&self, _: Alarm) {}
+
+    fn service(&self) -> Arc<ServiceState> {
+        Arc::clone(&self.0)
+    }
+}
+
+/// It notes how many objects exist while it is loaded, and then fails if the second value is set.
+struct Counted(Arc<AtomicBool>, usize);
+
+impl Application for Counted {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, _: u64) {}
+
+    fn save(&self, _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn load(&mut self, _: &mut dyn Read) -> io::Result<()> {
+        self.1 = Arc::strong_count(&self.0) - 1;
+        if self.0.load(Ordering::SeqCst) { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }
+    }
+}
+
+/// [V7-59]
+#[test]
+fn without_proofs_the_old_state_ends_before_a_copy_is_loaded() {
+    for (proves_checkpoints, objects, after_failure) in [(true, 2, 2), (false, 1, 0)] {
+        let (host, fails) = (Alone(Arc::default()), Arc::<AtomicBool>::default());
+        host.0.configure(Checks { proves_checkpoints, ..Checks::default() });
+        let shared = Arc::downgrade(&fails);
+        let create = move || Typed(Counted(shared.upgrade().unwrap(), 0));
+        let (core, mut saved) = (Core::new(create(), Some(Box::new(create)), 0), Vec::new());
+        core.save(&mut saved).unwrap();
+        let load = || core.load(Some((&mut &saved[..], Decree(1))), 1, &host);
+        load().unwrap();
+        assert_eq!(core.state().application().0.1, objects);
+        fails.store(true, Ordering::SeqCst);
+        load().unwrap_err();
+        assert_eq!(core.state().application().0.1, after_failure, "no partial state stays");
+    }
+}
