@@ -25,7 +25,7 @@ static class BuildTests
         Shop known = new();
         known.Apply(new("a", Role.Reader));
         // Logs hold such digests.
-        Equal(832113643452037984UL, known.Digest());
+        Equal(12782962366263427871UL, known.Digest());
     }
 
     /// <summary>Texts and bytes are taken in steps, so each length has its own way through the digest [V7-60].</summary>

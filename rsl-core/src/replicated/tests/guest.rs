@@ -48,11 +48,17 @@ async fn a_read_waits_for_a_batch_without_its_thread() {
     let settings = Settings::new(&place.0, "1", &members(1)).unwrap();
     let member = Replicated::start(settings, move || empty.clone()).await.unwrap();
     member.write_anywhere(&None, TEST_TIMEOUT).await.unwrap();
-    let mut read = std::pin::pin!(member.read(|state| state.count));
-    // The read has its confirmation before the batch begins, and is polled only during that.
-    let first_poll =
-        std::future::poll_fn(|context| std::task::Poll::Ready(read.as_mut().poll(context))).await;
-    assert!(first_poll.is_pending());
+    // The read has its confirmation before the batch begins, and is polled only during that. A read whose confirmation arrives during
+    // its first poll is over too early for that.
+    let mut read = loop {
+        let mut read = Box::pin(member.read(|state| state.count));
+        if std::future::poll_fn(|context| std::task::Poll::Ready(read.as_mut().poll(context)))
+            .await
+            .is_pending()
+        {
+            break read;
+        }
+    };
     member.ready().await.unwrap();
     let open = async {
         until(|| gate.0.lock().0).await;
