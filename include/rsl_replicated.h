@@ -447,24 +447,30 @@ template <class T> using HasBytes = std::enable_if_t<
 
 // Takes up to eight numbers below 256 as one, so that texts and bytes are quick. The result depends on the numbers, and not on their type.
 template <class T> void hash_numbers(const T& numbers, Hasher& hasher) {
+    // Two hashes take turns, so that their multiplications overlap.
+    Hasher one, other;
+    const auto take = [&](std::uint64_t word) {
+        one(word);
+        std::swap(one.hash, other.hash);
+    };
     auto next = numbers.begin();
     if constexpr (compiles<void, HasBytes, T>) {
         // All supported processors are little-endian.
         for (std::uint64_t word = 0; numbers.end() - next >= 8; next += 8) {
             std::memcpy(&word, &*next, 8);
-            hasher(word + 64);
+            take(word + 64);
         }
     }
     std::uint64_t word = 0, filled = 0;
     const auto flush = [&] {
-        if (filled > 0) hasher(word + filled);
+        if (filled > 0) take(word + filled);
         word = filled = 0;
     };
     for (; next != numbers.end(); ++next) {
         const Bits bits = bits_of<typename T::value_type>(*next);
         if (bits.is_wide || bits.low > 255) {
             flush();
-            bits.is_wide ? hasher.wide(bits) : hasher(bits.low);
+            take(bits.is_wide ? mix(bits.low, bits.high) : bits.low);
         } else {
             word |= bits.low << filled;
             filled += 8;
@@ -472,6 +478,7 @@ template <class T> void hash_numbers(const T& numbers, Hasher& hasher) {
         }
     }
     flush();
+    hasher(mix(one.hash, other.hash));
 }
 
 // Takes the numbers of a value for a stream: seven bits in each byte, the lowest ones first.
@@ -601,6 +608,23 @@ template <std::size_t index = 0, class T> void read_variant(T& value, std::uint6
     }
 }
 
+// Reads a text or bytes in runs, because inserting each item on its own is several times slower.
+template <class T> void read_bytes(T& value, std::uint64_t count, std::streambuf* from) {
+    typename T::value_type run[256];
+    for (value.clear(); count > 0;) {
+        std::size_t length = 0;
+        for (; length < std::size(run) && count > 0; ++length, --count) {
+            const int next = from->sgetc();
+            if (next >= 0 && next < 0x80) {
+                run[length] = static_cast<typename T::value_type>(from->sbumpc());
+            } else {
+                read_value(run[length], from);
+            }
+        }
+        value.insert(value.end(), run, run + length);
+    }
+}
+
 // Without bytes, the value becomes zero or empty.
 template <class T> void read_value(T& value, std::streambuf* from) {
     const Number first = from ? read_number(*from, is_number<T>) : Number{};
@@ -625,6 +649,8 @@ template <class T> void read_value(T& value, std::streambuf* from) {
             read_value(item, from);
             value.insert(value.end(), std::move(item));
         }
+    } else if constexpr (compiles<void, HasBytes, T>) {
+        read_bytes(value, count, from);
     } else {
         for (value.clear(); count > 0; --count) {
             typename T::value_type item{};

@@ -262,7 +262,7 @@ inline void builds() {
     known.apply({"a", Role::Reader, 0.5});
     rsl::detail::Hasher hasher;
     rsl::detail::write_value(known, hasher);
-    CHECK(hasher.hash == 9601512730216891893U);
+    CHECK(hasher.hash == 6967272175838431251U);
 
     rsl::TestSet<LossyTill> lossy(1);
     lossy.write(1234567);

@@ -147,7 +147,7 @@ inline void types() {
     CHECK(std::set(digests.begin(), digests.end()).size() == digests.size());
 #ifdef __SIZEOF_INT128__
     // Another process has computed it.
-    CHECK(digest_of(digests) == 16923152959575750414U);
+    CHECK(digest_of(digests) == 6284577170073605925U);
 #endif
 }
 

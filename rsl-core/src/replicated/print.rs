@@ -58,14 +58,11 @@ pub(super) fn mix(one: u64, other: u64) -> u64 {
 }
 
 fn hash(kind: u8, bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks();
-    let sum =
-        words.iter().map(|word| u64::from_le_bytes(*word)).fold(mix(kind.into(), bytes.len() as u64), mix);
-    if rest.is_empty() {
-        sum
-    } else {
-        mix(sum, rest.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)))
-    }
+    bytes.chunks(8).fold(mix(kind.into(), bytes.len() as u64), |sum, chunk| {
+        let mut word = [0; 8];
+        word[..chunk.len()].copy_from_slice(chunk);
+        mix(sum, u64::from_le_bytes(word))
+    })
 }
 
 /// The hash of a key, as that of a text.

@@ -16,6 +16,9 @@ use super::{Common, Done, line};
 /// The members need this long to find the first position of a difference.
 const NARROWING_TIMEOUT: Duration = Duration::from_secs(6);
 
+/// The time that a primary gets to finish a digest that the others already have.
+const DIGEST_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Compare the members of a running set.
 ///
 /// It compares the requests that they have executed since their starts. For a service on `Replicated` it also compares the answers,
@@ -69,6 +72,27 @@ impl Survey {
             Some((decree, self.reports().map(of).collect::<Option<_>>()?))
         };
         self.reports().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
+    }
+
+    /// The members that answer, but whose states are not compared. They may not have said yet what they have found.
+    fn left_out(&self) -> impl Iterator<Item = String> {
+        let is_left_out = |(id, findings): &(&MemberId, &Findings)| {
+            let is_compared = findings.service.is_none() || self.reports().any(|(other, _)| other == **id);
+            findings.differences.is_empty() && (findings.has_stopped || !is_compared)
+        };
+        let members = self.found.iter().filter(is_left_out);
+        members.map(|(id, _)| {
+            format!("member {id} is not compared: its state is missing, or differs from that of the set")
+        })
+    }
+
+    /// Whether each other working member has a newer digest than this one.
+    fn has_oldest_digest(&self, member: MemberId) -> bool {
+        let newest = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
+        let of_others =
+            self.reports().filter(|(id, _)| *id != member).map(|(_, report)| newest(report)).min();
+        let own = self.reports().find(|(id, _)| *id == member).map(|(_, report)| newest(report));
+        own.zip(of_others).is_some_and(|(own, of_others)| own < of_others)
     }
 
     /// What the samples and digests show, a line each.
@@ -132,13 +156,27 @@ impl CheckArgs {
 
 /// Waits until all working members have a digest of the same decree. The digests are new if the primary accepts the command.
 fn with_digests(set: &mut Set) -> Result<Survey, String> {
+    let primary = set.primary();
+    let leader = primary.as_ref().ok().map(|primary| primary.said.member);
     let demanded =
-        set.primary().and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.said.passed));
+        primary.and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.said.passed));
     if let Err(why) = &demanded {
         set.progress(line(format_args!("no new digests are taken, so the newest ones are compared: {why}")));
     }
+    let begun = Instant::now();
     set.wait(set.timeout, |set| {
-        let survey = Survey::take(set);
+        let mut survey = Survey::take(set);
+        // A primary leaves slow digests to the others, unless it is told to take one.
+        if let Some(leader) = leader.filter(|leader| demanded.is_err() && survey.has_oldest_digest(*leader)) {
+            if begun.elapsed() < DIGEST_PATIENCE {
+                return Ok(Step::Waits("the primary has not taken the newest digest".to_owned()));
+            }
+            survey.found.remove(&leader);
+            survey.silent.push(format!(
+                "member {leader} is not compared: as primary it leaves slow digests to the others. Run this command with the right to \
+                 administer it, or hand the leadership over"
+            ));
+        }
         let has_all = |after: &Decree| survey.digests().is_some_and(|(decree, _)| decree > *after);
         Ok(match demanded.as_ref().map_or(true, has_all) || !survey.offers_digests() {
             true => Step::Done(survey),
@@ -160,8 +198,12 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
     let digests = survey.digests().filter(|_| survey.offers_digests());
     let lacks_digests = (survey.offers_digests() && digests.is_none())
         .then(|| "the members have no digest of the same decree".to_owned());
-    let problems =
-        differences.into_iter().chain(survey.findings()).chain(survey.silent.clone()).chain(lacks_digests);
+    let problems = differences
+        .into_iter()
+        .chain(survey.findings())
+        .chain(survey.left_out())
+        .chain(survey.silent.clone())
+        .chain(lacks_digests);
     let problems: Vec<String> = problems.map(line).collect();
     if !problems.is_empty() {
         return Err(set.with_findings("the members are not shown to be the same", &problems));

@@ -131,6 +131,8 @@ impl<'a> Executor<'a> {
             && state.service.verdict().is_some_and(|verdict| verdict.stops)
         {
             return Err(refused("its state contradicts the log"));
+        } else if !state.service.may_give_state() {
+            return Err(refused("its state has yet to match an agreed digest"));
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::io::{self, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -18,10 +18,13 @@ use super::request::{Head, Kind};
 use super::rules::TooOld;
 use super::streams::Saver;
 use super::submit::Leadership;
-use super::witness::{Witness, warn_of_sharing};
+use super::witness::{Sharing, Witness};
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
 use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
+
+const CLEARED: &str = "a new object of the state has changed the one that executes, because they share their data. The files are sound, \
+                       so start the member again (see docs/SERVICES.md#what-the-library-checks)";
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS_PER_RELEASE: u32 = 128;
@@ -69,6 +72,8 @@ pub struct Core<A> {
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
     witness: Mutex<Option<Witness<A>>>,
+    /// The factory has changed the state that executes.
+    is_cleared: AtomicBool,
     pub(super) traits: Traits,
     /// The highest version of the set that a state here has had.
     version: AtomicU32,
@@ -89,6 +94,7 @@ impl<A: Application> Core<A> {
             create: create.map(Arc::from),
             objects: Objects::default(),
             witness: Mutex::default(),
+            is_cleared: AtomicBool::new(false),
             traits: application.traits(),
             version: AtomicU32::new(0),
             digest_at: Mutex::default(),
@@ -186,6 +192,9 @@ impl<A: Application> Core<A> {
         };
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
+        if self.is_cleared.load(Ordering::Relaxed) {
+            return Err(io::Error::other(CLEARED).into());
+        }
         state.is_torn = true;
         // A failure ends the term, because `clients` may hold answers of a failed transaction, which a leader would give to repeats.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
@@ -236,7 +245,7 @@ impl<A: Application> Core<A> {
             applied
                 .agreement
                 .covering(applied.changed_at, applied.decree)
-                .filter(|_| applied.digest_took <= QUICK_DIGEST && applied.delegated.is_none())
+                .filter(|_| applied.digest_took <= QUICK_DIGEST)
         };
         let still_holds = |record: &DigestRecord| {
             caught(|| self.state.read().application.digest()).is_ok_and(|digest| digest == record.digest)
@@ -324,7 +333,8 @@ impl<A: Application> Core<A> {
         let is_needed = applied.agreement.needs_digest(decree);
         if is_needed.is_none() && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
             RareBranch::DigestDelegated.reached();
-            (applied.delegated, applied.ended_check) = (Some(decree), decree);
+            (applied.delegated, applied.last_delegated) = (Some(decree), Some(decree));
+            applied.ended_check = decree;
             service.has_news.store(true, Ordering::Relaxed);
             return None;
         }
@@ -401,7 +411,8 @@ impl<A: Application> Core<A> {
         applied.restart(state.decree);
         // The digests of the replaced state say nothing about this one.
         applied.digests.clear();
-        (applied.left_out, applied.delegated) = (Some(applied.checked_at), None);
+        applied.left_out = Some(applied.checked_at);
+        (applied.delegated, applied.last_delegated) = (None, None);
         applied.agreement = Agreement::new(service.digest_kind());
         let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
         drop(applied);
@@ -473,14 +484,27 @@ impl<A: Application> Core<A> {
         A: 'static,
     {
         let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
-        let witness = self.witness.lock();
-        let witness = witness.as_ref()?;
-        if witness.has_changed() {
-            warn_of_sharing();
-            return None;
+        let sharing = self.witness.lock().as_ref()?.sharing(&state.application, &*create);
+        match sharing {
+            Sharing::Unseen => {
+                let digest =
+                    self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
+                Some(proof(create, digest, self.objects))
+            }
+            Sharing::Seen => {
+                tracing::warn!(
+                    see = "docs/SERVICES.md#what-the-library-checks",
+                    "this checkpoint gets no proof, because the objects of the state share their data"
+                );
+                None
+            }
+            Sharing::Cleared => {
+                drop(state);
+                self.state.write().is_torn = true;
+                self.is_cleared.store(true, Ordering::Relaxed);
+                Some(Proof { run: Box::new(|_| Err(CLEARED.to_owned())), needs_no_pause: false })
+            }
         }
-        let digest = self.traits.has_digest.then(|| caught(|| state.application.digest()).ok()).flatten();
-        Some(proof(create, digest, witness.expected_of_new(), self.objects))
     }
 
     /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that

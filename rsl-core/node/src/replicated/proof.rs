@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::machine::Ended;
-use super::witness::{Contents, warn_of_sharing};
 use super::{Application, load_head};
 use crate::execution::Proof;
 
@@ -27,21 +26,15 @@ pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
 }
 
-/// Makes the proof for a state. `expected` is the state's digest, if it has one. With `empty`, a new object that saves other contents
-/// is not loaded, because it shares its data.
+/// Makes the proof for a state. `expected` is the state's digest, if it has one.
 pub(super) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: Option<u64>,
-    empty: Option<Contents>,
     objects: Objects,
 ) -> Proof {
     let run = move |from: &mut dyn Read| {
         let load = || {
             let (version, mut fresh) = (load_head(from)?.0.version, create());
-            if empty.is_some_and(|empty| !empty.are_those_of(&fresh)) {
-                warn_of_sharing();
-                return Ok(expected);
-            }
             fresh.load(from)?;
             fresh.loaded(version);
             expected.map(|_| fresh.digest()).transpose()

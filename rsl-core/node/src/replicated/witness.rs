@@ -12,7 +12,7 @@ const MIN_COSTLY_LEN: usize = 1 << 20;
 
 /// The length and the checksum of what an object saves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Contents {
+struct Contents {
     length: usize,
     sum: u64,
 }
@@ -43,7 +43,7 @@ impl Contents {
         Contents { length: into.length, sum: into.sum.value() }
     }
 
-    pub(super) fn are_those_of(self, application: &impl Application) -> bool {
+    fn are_those_of(self, application: &impl Application) -> bool {
         Contents::of(application, self.length) == self
     }
 }
@@ -58,7 +58,7 @@ enum Stage<A> {
     /// The first object is still the live state. The value is its digest, if the object may end later.
     Live(Option<u64>),
     Kept(A, Option<u64>),
-    /// The state has changed without the first object. The new object of each proof is checked in its place.
+    /// The state has changed without the first object. A new object is checked in its place before each proof.
     Ended,
 }
 
@@ -93,19 +93,30 @@ impl<A: Application> Witness<A> {
         }
     }
 
-    pub(super) fn has_changed(&self) -> bool {
-        matches!(&self.stage, Stage::Kept(first, _) if !self.empty.are_those_of(first))
-    }
-
-    /// What the new object of a proof must save, if the first object has ended.
-    pub(super) fn expected_of_new(&self) -> Option<Contents> {
-        matches!(self.stage, Stage::Ended).then_some(self.empty)
+    /// Looks for shared data before a proof. Execution must wait meanwhile.
+    pub(super) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
+        let is_empty = match &self.stage {
+            Stage::Live(_) => true,
+            Stage::Kept(first, _) => self.empty.are_those_of(first),
+            Stage::Ended => {
+                // A constructor may clear the data that it shares, and would then look empty.
+                let digest = || caught(|| live.digest()).ok();
+                let before = digest();
+                let is_empty = caught(|| Ok(self.empty.are_those_of(&create()))).unwrap_or(true);
+                if before.zip(digest()).is_some_and(|(before, after)| before != after) {
+                    return Sharing::Cleared;
+                }
+                is_empty
+            }
+        };
+        if is_empty { Sharing::Unseen } else { Sharing::Seen }
     }
 }
 
-pub(super) fn warn_of_sharing() {
-    tracing::warn!(
-        see = "docs/SERVICES.md#what-the-library-checks",
-        "this checkpoint gets no proof, because the objects of the state share their data"
-    );
+/// What shows of data that the objects share.
+pub(super) enum Sharing {
+    Unseen,
+    Seen,
+    /// The check itself has changed the live state.
+    Cleared,
 }

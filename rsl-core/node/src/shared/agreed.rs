@@ -154,9 +154,11 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
-    /// The newest digest that decides, if its decree is not after `now`.
+    /// The newest digest that decides, if it was recorded after the start, and its decree is not after `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
-        self.expected.filter(|record| record.decree <= now).map(|record| record.digest)
+        self.expected
+            .filter(|record| self.at_start < record.decree && record.decree <= now)
+            .map(|record| record.digest)
     }
 
     /// Whether an older build has objected, and nothing has been decided since.

@@ -78,6 +78,8 @@ pub(crate) struct Applied {
     pub(crate) left_out: Option<Decree>,
     /// The last decree whose digest this member has left to the secondaries, unless it has taken a later one [V7-65].
     pub(crate) delegated: Option<Decree>,
+    /// The same, whatever it has taken since.
+    pub(crate) last_delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
     /// The last decree that asked for a digest, and the last one that may have changed the state.
@@ -88,7 +90,7 @@ pub(crate) struct Applied {
     /// This run has applied a command that asks to be checked for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
-    /// The decree of the newest checkpoint that has waited for an agreed digest.
+    /// The decree of the newest checkpoint or copy that has waited for an agreed digest.
     pub(crate) to_cover: Option<Decree>,
 }
 
@@ -141,6 +143,8 @@ pub struct ServiceState {
     pub(crate) has_news: AtomicBool,
     /// As primary, this member leaves digests to the secondaries [V7-65].
     pub(crate) may_delegate: AtomicBool,
+    /// Enough sound voters run to agree on a digest with this member.
+    pub(crate) can_be_judged: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
     pub(crate) cannot_agree: AtomicBool,
     /// The commands up to this decree need no check for unknown fields, as the log of this member or of another one says [V7-53].
@@ -230,10 +234,18 @@ impl ServiceState {
         let mut applied = self.applied.lock();
         let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.verdict().is_none();
         let may = is_excused || applied.reproduced().is_none_or(|reproduced| reproduced > decree);
-        if !may && applied.to_cover.replace(decree) != Some(decree) {
+        if !may && applied.to_cover < Some(decree) {
+            applied.to_cover = Some(decree);
             self.has_news.store(true, Ordering::Relaxed);
         }
         may
+    }
+
+    /// Whether another member may copy the live state. After a delegated digest, the state first has to match a later one, which this call
+    /// asks for. Otherwise a wrong leader and its copy could outvote a sound member [V7-65].
+    pub(crate) fn may_give_state(&self) -> bool {
+        let delegated = self.applied.lock().last_delegated;
+        !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
     }
 
     /// The failure of the application that keeps the leader from getting a checkpoint, if any. `is_alone`: it is the only voter.

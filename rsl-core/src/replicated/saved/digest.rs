@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock, Mutex, RwLock};
 use serde::ser::{self, Serialize};
 
 use super::Error;
-use crate::replicated::print::{key as text_hash, mix};
+use crate::replicated::print::mix;
 
 /// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a text.
 const JSON_NUMBER: &str = "$serde_json::private::Number";
@@ -141,6 +141,22 @@ struct Hashed {
 
 const NULL: Hashed = Hashed { hash: 0, kind: Kind::Null };
 
+/// Adds a word to a hash. It is cheap, because texts and lists have many.
+#[inline]
+const fn append(hash: u64, word: u64) -> u64 {
+    (hash.rotate_left(29) ^ word).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB)
+}
+
+/// Two hashes take the words of the text in turn, so that their multiplications overlap.
+#[inline]
+fn text_hash(text: &str) -> u64 {
+    let (words, rest) = text.as_bytes().as_chunks();
+    let step = |(next, other), word: &[u8; 8]| (other, append(next, u64::from_le_bytes(*word)));
+    let (next, other) = words.iter().fold((text.len() as u64, 1), step);
+    mix(append(next, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))), other)
+}
+
+#[inline]
 fn text(text: &str) -> Hashed {
     Hashed { hash: if text.is_empty() { 0 } else { text_hash(text) }, kind: Kind::Text }
 }
@@ -165,14 +181,9 @@ impl List {
     const EMPTY: List = List { hash: 0, waiting: 1 };
 
     #[inline]
-    const fn append(&mut self, word: u64) {
-        self.hash = (self.hash.rotate_left(29) ^ word).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB);
-    }
-
-    #[inline]
     const fn flush(&mut self) -> u64 {
         if self.waiting > 1 {
-            self.append(self.waiting);
+            self.hash = append(self.hash, self.waiting);
             self.waiting = 1;
         }
         self.hash
@@ -181,8 +192,7 @@ impl List {
     #[inline]
     const fn add(&mut self, item: u64) {
         if item >= 256 {
-            self.flush();
-            self.append(item);
+            self.hash = append(self.flush(), item);
             return;
         }
         self.waiting = self.waiting << 8 | item;
@@ -218,6 +228,7 @@ impl<'a> Hasher<'a> {
     }
 
     /// Takes an item of a collection, which comes as a temporary reference.
+    #[inline]
     fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
             return Ok(NULL);
@@ -291,6 +302,7 @@ impl Parts<'_> {
         }
     }
 
+    #[inline]
     fn item(&self, item: &(impl Serialize + ?Sized)) -> Result<Hashed, Error> {
         Hasher { is_stored: self.inner.is_stored && self.lends, ..self.inner }.lent(item)
     }
@@ -484,6 +496,7 @@ parts!(tuples: SerializeTuple::serialize_element, SerializeTupleStruct::serializ
 parts!(tuples: SerializeTupleVariant::serialize_field);
 parts!(structs: SerializeStruct, SerializeStructVariant);
 parts!(SerializeSeq {
+    #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
         self.item(item).map(|item| self.add(item.hash))
     }

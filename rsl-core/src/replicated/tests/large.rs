@@ -100,7 +100,7 @@ impl Application for Table {
 
 impl StateDigest for Table {
     fn digest(&self) -> StoreResult<u64> {
-        Ok(self.slots[0].into())
+        Ok(u64::from(self.slots[0]) << 8 | u64::from(*self.shared.lock()))
     }
 }
 
@@ -118,6 +118,26 @@ async fn a_costly_first_object_ends_once_the_state_has_changed_without_it() {
         set.write(&1).await;
         set.member(0).checkpoint().await.unwrap();
     }
+}
+
+/// The member ends before it saves or applies anything, and its next start keeps the first object [V7-59].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_constructor_that_clears_shared_data_loses_nothing() {
+    let sum = Arc::<Mutex<u8>>::default();
+    let create = move || {
+        *sum.lock() = 0;
+        Table { slots: vec![0; 1 << 20], shared: Arc::clone(&sum) }
+    };
+    let mut set = TestSet::start(1, create).await;
+    set.write(&0).await;
+    set.member(0).checkpoint().await.unwrap();
+    set.write(&5).await;
+    set.member(0).checkpoint().await.unwrap_err();
+    set.member(0).write(&0).await.unwrap_err();
+    set.restart(0).await;
+    set.write(&0).await;
+    set.member(0).checkpoint().await.unwrap();
+    assert_eq!(set.member(0).read(|table| *table.shared.lock()).await, Ok(5));
 }
 
 struct Alone(Arc<ServiceState>);

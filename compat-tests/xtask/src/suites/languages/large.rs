@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
@@ -28,9 +28,9 @@ const ENTRY_LEN: u64 = 100;
 const FILL_STEP: u64 = 10_000;
 /// Each of the two writers sends so many bytes at this interval.
 const PADDING: u64 = 64 << 10;
-const INTERVAL: Duration = Duration::from_millis(5);
-/// The writes last until each follower has this many new checkpoints.
-const CHECKPOINTS: usize = 2;
+const INTERVAL: Duration = Duration::from_millis(20);
+/// The writes last until the followers together have saved this many checkpoints.
+const CHECKPOINTS: usize = 3;
 const IDLE_TIME: Duration = Duration::from_secs(5);
 const PHASE_TIMEOUT: Duration = Duration::from_secs(900);
 const UNCHECKED: &str = "prove_checkpoints=off";
@@ -89,8 +89,6 @@ struct Set<'a> {
     ports: Vec<PortLease>,
     members: Vec<Member>,
     entries: u64,
-    /// The bytes that the writers have sent.
-    written: AtomicU64,
     /// The memory of a member without a state, and what the state has added at the leader, in MiB.
     base_memory: f64,
     state_memory: f64,
@@ -110,8 +108,7 @@ impl<'a> Set<'a> {
             entries = leader.insist(&format!("write {entries} {FILL_STEP} 0"))?;
         }
         let state_memory = memory(leader, "VmRSS")? - base_memory;
-        let written = AtomicU64::new(0);
-        Ok(Set { program, settings, ports, members, entries, written, base_memory, state_memory, directory })
+        Ok(Set { program, settings, ports, members, entries, base_memory, state_memory, directory })
     }
 
     fn directory_of(&self, id: usize) -> PathBuf {
@@ -142,7 +139,6 @@ impl<'a> Set<'a> {
             sleep(due.saturating_duration_since(Instant::now()));
             key = (key + 7919) % self.entries;
             member.call(&format!("write {key} 1 {PADDING}")).map_err(|why| anyhow!("a write: {why:?}"))?;
-            self.written.fetch_add(PADDING, Ordering::Relaxed);
             longest = longest.max(due.elapsed());
             due += INTERVAL;
         }
@@ -163,23 +159,28 @@ impl<'a> Set<'a> {
 
     /// Waits for the checkpoints. Returns their bytes for each byte of log, at the follower that saves most often.
     fn watch_checkpoints(&self) -> Result<f64> {
-        // For each follower and decree: the size, and what had been written when the file appeared.
+        // For each follower, the size of each checkpoint by its decree.
         let mut seen = [BTreeMap::new(), BTreeMap::new()];
         until("the checkpoints", || {
             for (seen, id) in seen.iter_mut().zip(1..) {
-                for (decree, size) in checkpoints_in(&self.directory_of(id))? {
-                    seen.entry(decree).or_insert((size, self.written.load(Ordering::Relaxed)));
-                }
+                seen.extend(
+                    files_in(&self.directory_of(id), ".codex")?.into_iter().filter(|(decree, _)| *decree > 0),
+                );
             }
-            Ok(seen.iter().all(|seen| seen.len() >= CHECKPOINTS))
+            Ok(seen.iter().map(BTreeMap::len).sum::<usize>() >= CHECKPOINTS)
         })?;
-        // A decree holds one write or two, so the decrees between two checkpoints give the log between them.
-        let ratio = |seen: &BTreeMap<u64, (u64, u64)>| {
-            let ((first, _), (last, (_, written))) = seen.first_key_value().zip(seen.last_key_value())?;
-            let log = *written as f64 * (last - first) as f64 / *last as f64;
-            Some(seen.values().skip(1).map(|(size, _)| *size as f64).sum::<f64>() / log)
+        let ratio = |(seen, id): (&BTreeMap<u64, u64>, usize)| {
+            let (first, last) = (*seen.keys().next()?, *seen.keys().next_back()?);
+            let files = files_in(&self.directory_of(id), ".log").ok()?;
+            // The newest file has no known end and is left out, so the ratio is rather too high.
+            let part = |pair: &[(u64, u64)]| {
+                let [(from, size), (to, _)] = *pair else { return 0.0 };
+                size as f64 * to.min(last).saturating_sub(from.max(first)) as f64 / (to - from) as f64
+            };
+            let log: f64 = files.windows(2).map(part).sum();
+            (first < last).then(|| seen.values().skip(1).sum::<u64>() as f64 / log)
         };
-        Ok(seen.iter().filter_map(ratio).fold(0.0, f64::max))
+        Ok(seen.iter().zip(1..).filter_map(ratio).fold(0.0, f64::max))
     }
 
     /// Starts the last member again. Returns it, and the seconds until it has answered a read.
@@ -195,13 +196,14 @@ impl<'a> Set<'a> {
     }
 }
 
-/// The decree and the size of each checkpoint with a state.
-fn checkpoints_in(directory: &Path) -> Result<Vec<(u64, u64)>> {
-    let checkpoint = |file: fs::DirEntry| {
-        let decree = file.file_name().to_str()?.strip_suffix(".codex")?.parse().ok()?;
-        Some((decree, file.metadata().ok()?.len())).filter(|_| decree > 0)
+/// The decree in the name and the size of each file with this suffix, in ascending order.
+fn files_in(directory: &Path, suffix: &str) -> Result<Vec<(u64, u64)>> {
+    let read = |file: fs::DirEntry| {
+        Some((file.file_name().to_str()?.strip_suffix(suffix)?.parse().ok()?, file.metadata().ok()?.len()))
     };
-    Ok(fs::read_dir(directory)?.flatten().filter_map(checkpoint).collect())
+    let mut files = Vec::from_iter(fs::read_dir(directory)?.flatten().filter_map(read));
+    files.sort_unstable();
+    Ok(files)
 }
 
 fn measure(mut set: Set<'_>) -> Result<String> {

@@ -9,7 +9,7 @@ use super::recording::digest_kind;
 use super::rest::{ROUTINE_PAUSE, Rest};
 use crate::engine::{Consensus, Event};
 use crate::node::context::Context;
-use crate::shared::{Applied, QUICK_DIGEST};
+use crate::shared::{Applied, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 use crate::types::{Decree, Instant, RareBranch};
 use crate::wire::ServiceReport;
 
@@ -85,7 +85,9 @@ impl Service {
             || agreement.verdict().is_some()
             || self.comparison.has_differences();
         let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
-        is_upgrading
+        // A store gives its live state to newcomers and backups, so it must not stay unchecked.
+        cx.state.stored.is_on()
+            || is_upgrading
             || has_choice
             || is_in_doubt
             || holds_checkpoint
@@ -102,19 +104,27 @@ impl Service {
         let (delegates, unrecorded) = (self.delegates(cx), applied.unrecorded());
         let can_agree = largest_agreement(&delegates, unrecorded) > cx.members.voters().count() / 2;
         let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
-        let newest = delegates.iter().filter_map(|report| Some(report.digests.last()?.0)).max();
+        let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
+        let newest = delegates.iter().filter_map(|report| newest_of(report)).max();
+        // The quickest member sets the pace, so that one that has stalled once does not end all digests for long.
+        let finished = delegates.iter().filter(|report| newest_of(report) == newest);
+        let quickest = finished.filter_map(|report| report.digest_took).min().unwrap_or_default();
+        let recorded = applied.agreement.newest();
+        let is_awaited = delegates.iter().any(|report| report.wants_digest_after >= Some(recorded));
+        shared.can_be_judged.store(delegates.len() >= cx.members.voters().count() / 2, Ordering::Relaxed);
 
         let delegation = &mut self.delegation;
-        delegation.rest.update(newest.unwrap_or_default().0, took, now);
+        delegation.rest.update(newest.unwrap_or_default().0, quickest, now);
         if delegation.last.map(|(decree, _)| decree) != applied.delegated {
             delegation.last = applied.delegated.map(|decree| (decree, now));
         }
-        let recorded = applied.agreement.newest();
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
-        // A secondary may hang. Without a limit, the checkpoints of the others would wait for ever.
+        // A secondary may hang, or only be saving. The limit is shorter if another one has finished and waits with its checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
-        let has_failed = unrecorded.is_some() && (!can_agree || waited >= took * ROUTINE_PAUSE);
+        let is_late = waited >= took * ROUTINE_PAUSE
+            || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));
+        let has_failed = unrecorded.is_some() && (!can_agree || is_late);
         let is_owed = needs_own || has_failed || !cx.state.admission.is_open();
         let owed = applied.delegated.filter(|_| is_owed);
         if mem::replace(&mut delegation.owed, owed).is_none() && has_failed {
