@@ -215,6 +215,7 @@ impl World<'_> {
         } else if has_stopped
             && !is_spoiled(process)
             && self.checker.population.spoiled.is_empty()
+            && !self.checker.population.is_spoiled_proposed
             && !self.is_mixed_up()
         {
             let found = process.node.findings(process.clock.shows(self.now)).differences;

@@ -319,7 +319,11 @@ impl<A: Replicable> StateMachine for Machine<A> {
     }
 
     fn checkpoint_proof(&self) -> Option<Proof> {
-        self.core.proof()
+        let proof = self.core.proof();
+        if let Err(error) = self.core.check_intact() {
+            self.fail(&error);
+        }
+        proof
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {

@@ -192,9 +192,6 @@ impl<A: Application> Core<A> {
         };
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
-        if self.is_cleared.load(Ordering::Relaxed) {
-            return Err(io::Error::other(CLEARED).into());
-        }
         state.is_torn = true;
         // A failure ends the term, because `clients` may hold answers of a failed transaction, which a leader would give to repeats.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
@@ -478,7 +475,8 @@ impl<A: Application> Core<A> {
         });
     }
 
-    /// The proof for a checkpoint of the current state. `None` if the checkpoint cannot be proved [V7-59].
+    /// The proof for a checkpoint of the current state. `None` if the checkpoint cannot be proved. Call [`check_intact`](Self::check_intact)
+    /// afterwards [V7-59].
     pub fn proof(&self) -> Option<Proof>
     where
         A: 'static,
@@ -505,6 +503,14 @@ impl<A: Application> Core<A> {
                 Some(Proof { run: Box::new(|_| Err(CLEARED.to_owned())), needs_no_pause: false })
             }
         }
+    }
+
+    /// Checks that the preparation of a proof has not harmed the state.
+    ///
+    /// # Errors
+    /// When the factory has changed the state that executes. The member must stop.
+    pub fn check_intact(&self) -> io::Result<()> {
+        if self.is_cleared.load(Ordering::Relaxed) { Err(io::Error::other(CLEARED)) } else { Ok(()) }
     }
 
     /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that

@@ -115,6 +115,7 @@ impl Checker {
             let text = format!("node {node} sends a vote under {ballot}, durable is {}", facts.promised);
             return Err(Violation::new("PROTO-7", text));
         }
+        self.population.proposed(vote);
         self.history.proposed(vote)
     }
 

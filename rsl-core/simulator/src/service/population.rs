@@ -104,6 +104,8 @@ pub(crate) struct Population {
     pub(crate) agreed: BTreeMap<Decree, Decree>,
     /// The records of a spoiled state that decide, in the order of the log.
     pub(crate) spoiled: Vec<DigestRecord>,
+    /// A primary has proposed such a record. A start is judged by it even before it is committed.
+    pub(crate) is_spoiled_proposed: bool,
     forwarded: Vec<Forwarded>,
     /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
     by_token: BTreeMap<u64, usize>,
@@ -284,6 +286,13 @@ impl Population {
 
     pub(crate) fn set_version(&self) -> u32 {
         self.audit.version()
+    }
+
+    pub(crate) fn proposed(&mut self, vote: &Vote) {
+        self.is_spoiled_proposed |= vote.request_slices().any(|request| {
+            matches!(Request::parse(request), Ok(Request { kind: Kind::Digest(record), .. })
+                if !matches!(record.basis, Basis::OlderBuild(_)) && is_of_spoiled_state(record.digest))
+        });
     }
 
     /// Checks the execution of a vote. Call it for every execution at every member, replays included.

@@ -133,7 +133,7 @@ async fn a_constructor_that_clears_shared_data_loses_nothing() {
     set.member(0).checkpoint().await.unwrap();
     set.write(&5).await;
     set.member(0).checkpoint().await.unwrap_err();
-    set.member(0).write(&0).await.unwrap_err();
+    set.member(0).ended().await;
     set.restart(0).await;
     set.write(&0).await;
     set.member(0).checkpoint().await.unwrap();
