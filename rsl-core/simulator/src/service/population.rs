@@ -129,6 +129,7 @@ impl Population {
             planted: BTreeSet::new(),
             agreed: BTreeMap::new(),
             spoiled: Vec::new(),
+            is_spoiled_proposed: false,
             forwarded: Vec::new(),
             by_token: BTreeMap::new(),
             by_request: BTreeMap::new(),
