@@ -372,7 +372,8 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Reads whatever state this member has. That may be of any age, older than at an earlier call, or **the empty object** of a member that
-    /// has a new disk. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its thread while a batch is applied.
+    /// has a new disk or has failed to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its thread
+    /// while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the state is loaded.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.0.machine.core.state().application().0)
     }

@@ -440,8 +440,8 @@ impl<A: Application> Core<A> {
         Ok((clients, state))
     }
 
-    /// Ends the old state before it loads the new one, for a service that has no memory for two. Reads wait meanwhile, and never see a
-    /// partial state.
+    /// Ends the old state before it loads the new one, for a service that has no memory for two. Reads wait meanwhile, and an error
+    /// leaves an empty object.
     fn load_instead(
         &self,
         create: &dyn Fn() -> A,

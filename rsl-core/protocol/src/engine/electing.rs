@@ -29,7 +29,7 @@ impl Engine {
             self.initialize();
         } else if self.membership.invites_members(&self.cx) && self.cx.peers.is_empty() {
             // This replica has left the set and was restarted. It still invites the new members, because they may not
-            // hear of their configuration from anybody else.
+            // receive their configuration from any other member.
             self.rebuild_peers();
         }
     }
