@@ -3,10 +3,13 @@
 use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::marker::PhantomData;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use super::{Application, Batch, Codec, Snapshot, StateDigest};
 use crate::node::replicated::{self as untyped, Store, Time, Traits};
+
+/// The size of a state is unknown, but one whose drop takes this long has freed enough blocks to be worth a trim of the heap.
+const LARGE_STATE_DROP: Duration = Duration::from_millis(5);
 
 /// What a [`Replicated`](super::Replicated) can hold: every [`Application`], and [`OnDisk`](super::OnDisk). Do not implement it.
 pub trait Replicable: Send + Sync + 'static {
@@ -159,5 +162,13 @@ impl<A: Replicable> untyped::Application for Typed<A> {
 
     fn as_store(&mut self) -> Option<&mut dyn Store> {
         self.0.as_store()
+    }
+
+    fn discard(self) {
+        let begun = Instant::now();
+        drop(self);
+        if begun.elapsed() >= LARGE_STATE_DROP {
+            rsl_heap::trim();
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::contents::VERSION;
 
 /// The libraries of the workspace that go to a registry.
-pub(crate) const LIBRARIES: [&str; 13] = [
+pub(crate) const LIBRARIES: [&str; 14] = [
     "legacy-model",
     "rsl-core",
     "rsl-core-net",
@@ -23,6 +23,7 @@ pub(crate) const LIBRARIES: [&str; 13] = [
     "rsl-core-storage",
     "rsl-core-system",
     "rsl-ffi",
+    "rsl-heap",
     "rsl-persistent-memory",
     "rsl-rdma",
     "rsl-sim",

@@ -34,6 +34,12 @@ pub trait Application {
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
     /// `None` for a state in memory.
     fn as_store(&mut self) -> Option<&mut dyn Store>;
+    /// Drops an object that has held a whole state, while the member continues.
+    fn discard(self)
+    where
+        Self: Sized,
+    {
+    }
     /// A hash of a command that stays the same when a client repeats the command.
     #[must_use]
     fn fingerprint(command: &[u8]) -> Fingerprint {

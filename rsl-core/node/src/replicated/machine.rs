@@ -434,8 +434,9 @@ impl<A: Application> Core<A> {
         let clients = load(&mut loaded)?;
         let mut state = self.state.write();
         let replaced = std::mem::replace(&mut *state, loaded);
-        if let Some(witness) = &mut *self.witness.lock() {
-            witness.keep_first(replaced.application);
+        match &mut *self.witness.lock() {
+            Some(witness) => witness.keep_first(replaced.application),
+            None => replaced.application.discard(),
         }
         Ok((clients, state))
     }
@@ -449,7 +450,7 @@ impl<A: Application> Core<A> {
     ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
         let empty = State::new(create());
         let mut state = self.state.write();
-        *state = empty;
+        std::mem::replace(&mut *state, empty).application.discard();
         match load(&mut state) {
             Ok(clients) => Ok((clients, state)),
             Err(error) => {

@@ -37,7 +37,9 @@ pub(super) fn proof<A: Application + 'static>(
             let (version, mut fresh) = (load_head(from)?.0.version, create());
             fresh.load(from)?;
             fresh.loaded(version);
-            expected.map(|_| fresh.digest()).transpose()
+            let found = expected.map(|_| fresh.digest()).transpose();
+            fresh.discard();
+            found
         };
         match caught(load) {
             Ok(found) if found == expected => Ok(()),

@@ -80,6 +80,8 @@ impl<A: Application> Witness<A> {
     pub(super) fn keep_first(&mut self, replaced: A) {
         if let Stage::Live(digest) = self.stage {
             self.stage = Stage::Kept(replaced, digest);
+        } else {
+            replaced.discard();
         }
     }
 
