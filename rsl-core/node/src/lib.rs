@@ -29,9 +29,9 @@ pub mod start;
 pub use batch::{Appended, Batch, SpaceCheck, Written};
 pub use changes::{Change, ChangeRefused, Check, LastChange};
 pub use execution::{
-    Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote,
-    Notification, Performed, Proof, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step,
-    WholeState,
+    Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionDriver, ExecutionOrder, Executor, Host,
+    NextVote, Notification, Performed, Proof, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave,
+    Step, WholeState,
 };
 pub use node::{
     Action, CookieMaker, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,

@@ -11,8 +11,8 @@ use super::plan::Plan;
 use super::service::{Build, Executed, Flaw, Service, Store, digest_of_saved};
 use rsl_core_node::replicated::DueDigest;
 use rsl_core_node::{
-    Admission, CallbackLock, Checks, Cookie, Executor, Host, NodeState, Notification, Proof, Refused,
-    Snapshot,
+    Admission, CallbackLock, Checks, Cookie, ExecutionDriver, Executor, Host, NodeState, Notification, Proof,
+    Refused, Snapshot,
 };
 use rsl_core_protocol::engine::{Event, StopReason};
 use rsl_core_protocol::types::{Decree, Instant};
@@ -101,7 +101,7 @@ impl Machine {
     }
 
     pub(super) fn executor(&self) -> Executor<'_> {
-        Executor { state: &self.state, host: self }
+        Executor { state: &self.state, host: self, driver: self }
     }
 
     pub(super) fn service(&self) -> Option<&Service> {
@@ -267,7 +267,9 @@ impl Host for Machine {
         }
         self.note(Call::Notified(notification));
     }
+}
 
+impl ExecutionDriver for Machine {
     fn post(&self, event: Event, is_urgent: bool) {
         self.note(Call::Posted(event, is_urgent));
     }

@@ -78,7 +78,7 @@ pub use crate::runtime::{
 pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
 pub use crate::storage::{SaveAnswer, StoredPosition};
 #[cfg(feature = "replicated")]
-pub(crate) use api::MachineHost;
+pub(crate) use api::ReplicaHost;
 pub(crate) use api::timer;
 pub use api::{
     ChangeRefused, Check, CookieSink, Execution, Replica, Snapshot, StateMachine, StateReader,

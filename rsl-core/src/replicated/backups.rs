@@ -17,8 +17,8 @@ use super::{Member, Position, Replicable, Replicated, Until, WriteError};
 use crate::node::replicated::Kind;
 use crate::node::{Recipient, WholeState};
 use crate::replica::{
-    BackupError, MachineHost, Replica, find_restore_point, restore_to_point, restore_with_token,
-    write_backup, write_state_backup,
+    BackupError, Replica, find_restore_point, restore_to_point, restore_with_token, write_backup,
+    write_state_backup,
 };
 use crate::storage::tools::member_directory;
 use crate::types::{Decree, MemberId};
@@ -83,9 +83,8 @@ impl<A: Replicable> Replicated<A> {
         let this = self.clone();
         let write = move || {
             let shared = this.0.replica.run();
-            let host = MachineHost::new(&shared, &*this.0.machine, shared.config.working_dir());
             let WholeState { decree, configuration, write } =
-                host.executor().whole_state(Recipient::Backup)?;
+                shared.executor(&*this.0.machine).whole_state(Recipient::Backup)?;
             write_state_backup((decree, configuration.number, (*configuration.members).clone()), write, &path)
                 .map(drop)
         };

@@ -202,7 +202,7 @@ impl<A: Replicable> Replicated<A> {
         // The thread makes the handle too, so that a start which is given up drops it, and thereby ends the replica.
         let start = move || {
             let machine = Arc::new(within(runtime.as_ref(), machine).ending_calls_on(helpers.as_ref()));
-            let replica = Replica::start(setup, Arc::clone(&machine) as _)?;
+            let replica = Replica::start_host(setup, |replica| machine.attach(replica))?;
             let reads = Reads::new(replica.clone(), read_timeout, helpers);
             let members = Mutex::new(replica.configuration().1);
             let run = replica.run();

@@ -1,4 +1,4 @@
-//! Connects the core to the callbacks of a replica, and to the calls that wait.
+//! Connects the core to the executor of a replica, and to the calls that wait.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -18,10 +18,9 @@ use super::{Progress, Replicable, WriteError};
 use crate::node::replicated::{
     Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Objects, Term,
 };
-use crate::node::{Proof, ServiceState};
-use crate::replica::{
-    Cookie, Execution, Refused, Replica, SaveAnswer, Snapshot, StateMachine, StateReader, StoredPosition,
-};
+use crate::node::{self, Notification, Proof, ServiceState};
+use crate::replica::{Cookie, Refused, Replica, ReplicaHost, SaveAnswer, Snapshot, StoredPosition};
+use crate::storage::CheckpointReader;
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
 
@@ -101,6 +100,11 @@ impl<A: Replicable> Machine<A> {
         Machine { ends_calls: runtime.map(|runtime| end_calls(&self.calls, runtime)), ..self }
     }
 
+    pub(super) fn attach(self: &Arc<Self>, replica: &Replica) -> Arc<dyn ReplicaHost> {
+        let _ = self.replica.set(replica.clone());
+        Arc::clone(self) as _
+    }
+
     fn change_progress(&self, change: impl FnOnce(&mut Progress)) {
         // Waking costs even without a watcher. One that comes later must still find the change.
         self.progress.send_if_modified(|progress| {
@@ -159,6 +163,35 @@ impl<A: Replicable> Machine<A> {
             None => Some(answers),
         };
         unsent.into_iter().for_each(|answers| self.calls.end(answers));
+    }
+
+    fn abort_request(&self, why: Refused, cookie: Cookie) {
+        let error = match Failure::of_abort(why) {
+            Failure::NotTaken => WriteError::NotTaken,
+            Failure::Refused => WriteError::Busy,
+            Failure::Unknown => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
+        };
+        self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
+    }
+
+    fn notify_status(&self, is_primary: bool) {
+        if is_primary {
+            self.alarm.iter().for_each(|alarm| alarm.wake());
+            // The node may have work that waits for this member to take requests.
+            if let Some(replica) = self.replica.get() {
+                replica.shared().mailbox.wake();
+            }
+        } else {
+            self.end_term();
+        }
+        self.change_progress(|progress| progress.is_leader &= is_primary);
+        self.leader_may_differ();
+    }
+
+    fn notify_primary_recovered(&self) {
+        self.core.recovered();
+        self.change_progress(|progress| progress.is_leader = true);
+        self.leader_may_differ();
     }
 
     fn fail(&self, error: &dyn std::error::Error) {
@@ -262,15 +295,16 @@ fn call_of(cookie: Cookie) -> Option<usize> {
     usize::try_from((cookie.0 & !HAS_SLOT).checked_sub(1)?).ok()
 }
 
-impl<A: Replicable> StateMachine for Machine<A> {
-    fn attach(&self, replica: &Replica) {
-        let _ = self.replica.set(replica.clone());
-    }
-
-    fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
-        let (run, has_checkpoint) = (self.progress.borrow().run + 1, checkpoint.is_some());
-        let (decree, _closed) = (checkpoint.as_ref().map(|from| from.decree()), self.turnstile.close());
-        let loaded = self.core.load(checkpoint.map(|from| from as &mut dyn Read).zip(decree), run, self);
+impl<A: Replicable> node::Host for Machine<A> {
+    fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool {
+        let run = self.progress.borrow().run + 1;
+        let has_checkpoint = checkpoint.is_some();
+        let saved = checkpoint.map(|(reader, _)| {
+            let decree = reader.header().executed;
+            (reader as &mut dyn Read, decree)
+        });
+        let _closed = self.turnstile.close();
+        let loaded = self.core.load(saved, run, self);
         if let Some(error) = loaded.as_ref().err().filter(|_| !self.service().is_abandoned()) {
             tracing::error!(%error, "the application cannot load its state");
             if self.core.failed_load_is_fatal(error, has_checkpoint) {
@@ -286,11 +320,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         loaded.is_ok()
     }
 
-    fn execute(&self, _: &[u8], _: &mut Execution) {
-        unreachable!("requests come as a decree");
-    }
-
-    fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie, _: &dyn Fn() -> bool) -> bool {
+    fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
         let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _closed = self.turnstile.close();
         match self.core.execute(vote, self, &mut waiting) {
@@ -318,7 +348,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         self.core.snapshot()
     }
 
-    fn checkpoint_proof(&self) -> Option<Proof> {
+    fn proof(&self) -> Option<Proof> {
         let proof = self.core.proof();
         if let Err(error) = self.core.check_intact() {
             self.fail(&error);
@@ -326,29 +356,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         proof
     }
 
-    fn abort_request(&self, why: Refused, cookie: Cookie) {
-        let error = match Failure::of_abort(why) {
-            Failure::NotTaken => WriteError::NotTaken,
-            Failure::Refused => WriteError::Busy,
-            Failure::Unknown => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
-        };
-        self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
-    }
-
-    fn leader_may_differ(&self) {
-        self.leader.send_replace(());
-    }
-
-    fn abort_at_once(&self, why: Refused, cookie: Cookie) -> bool {
-        self.abort_request(why, cookie);
-        true
-    }
-
-    fn try_save_state(&self, writer: &mut dyn Write) -> bool {
-        self.save_state(writer) == SaveAnswer::Saved
-    }
-
-    fn save_state(&self, writer: &mut dyn Write) -> SaveAnswer {
+    fn save(&self, writer: &mut dyn Write) -> SaveAnswer {
         let Err(error) = self.core.save(writer) else {
             return SaveAnswer::Saved;
         };
@@ -358,33 +366,32 @@ impl<A: Replicable> StateMachine for Machine<A> {
         SaveAnswer::Failed
     }
 
-    fn state_saved(&self, decree: Decree, file: &Path) {
-        self.checkpoint.send_replace(Some((decree, file.to_owned())));
-    }
-
-    fn state_copied(&self, decree: Decree, file: Option<&Path>, _: Cookie) {
-        if let Some(file) = file {
-            self.checkpoint.send_replace(Some((decree, file.to_owned())));
+    fn notify(&self, notification: Notification) {
+        match notification {
+            Notification::Abort(cookie, why) => self.abort_request(why, cookie),
+            Notification::Status(is_primary) => self.notify_status(is_primary),
+            Notification::PrimaryRecovered => self.notify_primary_recovered(),
+            Notification::StateSaved(decree) | Notification::StateCopied(decree) => {
+                if let Some(replica) = self.replica.get() {
+                    self.checkpoint.send_replace(Some((decree, replica.shared().checkpoint_name(decree))));
+                }
+            }
+            Notification::AbortChange(..) | Notification::ConfigurationChanged(_) => {}
         }
     }
+}
 
-    fn notify_status(&self, is_primary: bool) {
-        if is_primary {
-            self.alarm.iter().for_each(|alarm| alarm.wake());
-        } else {
-            self.end_term();
-        }
-        self.change_progress(|progress| progress.is_leader &= is_primary);
-        self.leader_may_differ();
+impl<A: Replicable> ReplicaHost for Machine<A> {
+    fn leader_may_differ(&self) {
+        self.leader.send_replace(());
     }
 
-    fn notify_primary_recovered(&self) {
-        self.core.recovered();
-        self.change_progress(|progress| progress.is_leader = true);
-        self.leader_may_differ();
+    fn abort_at_once(&self, why: Refused, cookie: Cookie) -> bool {
+        self.abort_request(why, cookie);
+        true
     }
 
-    fn shut_down(&self, _: Refused) {
+    fn shut_down(&self) {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
         self.numbered_slots.close();
         self.freshness.end();

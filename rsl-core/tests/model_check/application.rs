@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use rsl_core::engine::{Command, Event, StopReason};
-use rsl_core::node::{Cookie, Host, Notification, Refused, Snapshot};
+use rsl_core::node::{Cookie, ExecutionDriver, Host, Notification, Refused, Snapshot};
 use rsl_core::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use rsl_core::wire::Vote;
 
@@ -66,7 +66,9 @@ impl Host for Application<'_> {
             _ => {}
         }
     }
+}
 
+impl ExecutionDriver for Application<'_> {
     fn post(&self, event: Event, _: bool) {
         self.posted.borrow_mut().push(event);
     }

@@ -174,7 +174,7 @@ impl Replica {
         let admission = Admission::new(u64::MAX, settings.engine.max_vote_len);
         let state = Arc::new(NodeState::new(admission, u64::MAX, CallbackLock::default()));
         let (host, mut random) = (Application::new(&mut facts, &saves), || runs * 10 + member);
-        let executor = Executor { state: &state, host: &host };
+        let executor = Executor { state: &state, host: &host, driver: &host };
         let (disk, mut started) =
             store::open(member, start.first.as_deref(), &start.files, executor, &mut random);
         let mailbox = host.into_events().into_iter().map(NodeEvent::Engine).collect();
@@ -471,7 +471,7 @@ impl Replica {
     /// The application takes no time: it does all that is due.
     fn execute(&mut self) {
         let (state, host) = (&*self.state, Application::new(&mut self.facts, &self.saves));
-        let executor = Executor { state, host: &host };
+        let executor = Executor { state, host: &host, driver: &host };
         loop {
             let due = state.order.lock().next(state);
             match due {

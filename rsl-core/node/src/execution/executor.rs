@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ExecutionDisk, Host, Notification, SnapshotSave, Step};
+use super::{ExecutionDisk, ExecutionDriver, Host, Notification, SnapshotSave, Step};
 use crate::engine::{ChangeToken, Event, RequestToken, StopReason};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Configuration, Decree, Instant};
@@ -18,6 +18,8 @@ pub struct Executor<'a> {
     pub state: &'a NodeState,
     /// Its application.
     pub host: &'a dyn Host,
+    /// Its other threads.
+    pub driver: &'a dyn ExecutionDriver,
 }
 
 /// The result of a step, for the driver.
@@ -77,7 +79,7 @@ impl Executor<'_> {
 
     /// Ends the replica, because the application cannot continue.
     pub fn fail(&self, why: String) {
-        self.state.note_failure(why).into_iter().for_each(|reason| self.host.stop(reason));
+        self.state.note_failure(why).into_iter().for_each(|reason| self.driver.stop(reason));
     }
 
     fn execute(&self, vote: &Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
@@ -89,13 +91,13 @@ impl Executor<'_> {
         }
         assert_eq!(state.progress.executed(), decree, "one decree is executed at a time");
         state.progress.set_finished(decree);
-        self.host.finished(vote);
+        self.driver.finished(vote);
         state.finish(decree);
         if save_state {
             state.order.lock().ask(decree);
         }
         // The event is urgent only if the engine waits for it: for a checkpoint, or during an election.
-        self.host.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());
+        self.driver.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());
     }
 
     /// Passes one decree to the application. Returns whether a request asked for a checkpoint [PROTO-136] [PROTO-137].
@@ -171,7 +173,7 @@ impl Executor<'_> {
             Err(why) => {
                 self.state.order.lock().note_gap();
                 tracing::error!(decree = first.0, why, "a chosen vote cannot be read from the log");
-                self.host
+                self.driver
                     .stop(StopReason::LogFailed(format!("the vote of decree {first} cannot be read: {why}")));
                 return Performed::Done;
             }

@@ -1,4 +1,4 @@
-//! What execution needs from its driver: the callbacks of the application, a channel to the loop, and the files.
+//! What execution needs: the application, a channel to the loop, and the files.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -24,7 +24,7 @@ pub struct Proof {
     pub(crate) needs_no_pause: bool,
 }
 
-/// The application, and the other threads of its replica. The callbacks are those of `StateMachine`.
+/// The application: a `Replicated`, or the callbacks of a `StateMachine`.
 pub trait Host {
     /// Loads the state from a checkpoint. Without a checkpoint, a state in memory starts empty, and a state on disk stays as it is.
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool;
@@ -52,9 +52,12 @@ pub trait Host {
         None
     }
 
-    /// Calls a callback that has no result.
+    /// Tells the application of an event between two decrees.
     fn notify(&self, notification: Notification);
+}
 
+/// The other threads of the replica, as execution sees them.
+pub trait ExecutionDriver {
     /// Posts an event to the loop. An event that is not urgent may wait for the next turn.
     fn post(&self, event: Event, is_urgent: bool);
 

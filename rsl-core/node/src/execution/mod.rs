@@ -13,7 +13,7 @@ mod state_transfer;
 
 pub use attempts::{Attempts, SPARES_PRIMARY};
 pub use executor::{Executor, Performed};
-pub use host::{ExecutionDisk, Host, Proof, Snapshot};
+pub use host::{ExecutionDisk, ExecutionDriver, Host, Proof, Snapshot};
 pub use notification::Notification;
 pub use order::{Due, ExecutionOrder, NextVote, Step};
 pub use restore::Restoring;

@@ -49,7 +49,7 @@ impl<'a> Restoring<'a> {
 
     /// Whether the application gets the checkpoint. A state on disk may not need it, and a state under repair never gets it.
     fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
-        let Executor { state, host } = self.executor;
+        let Executor { state, host, .. } = self.executor;
         let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         let stored = if self.resumes { host.stored_position() } else { Ok(None) };
         let needs = match stored
@@ -112,7 +112,7 @@ impl<'a> Restoring<'a> {
 
 impl RestoreTarget for Restoring<'_> {
     fn load(&mut self, mut checkpoint: Option<&mut CheckpointReader>) -> bool {
-        let Executor { state, host } = self.executor;
+        let Executor { state, host, .. } = self.executor;
         let _inside = state.callbacks.unlocked();
         let decree = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         // Inside the callback, the current sequence number is the checkpoint's decree.
@@ -148,8 +148,8 @@ impl RestoreTarget for Restoring<'_> {
     }
 
     fn execute(&mut self, vote: &Vote) -> bool {
-        let Executor { state, host } = self.executor;
-        host.replaying(vote);
+        let Executor { state, driver, .. } = self.executor;
+        driver.replaying(vote);
         if self.has_failed() {
             return false;
         }
@@ -157,7 +157,7 @@ impl RestoreTarget for Restoring<'_> {
         let _lock = state.callbacks.exclusive();
         let save_state = self.executor.execute_requests(vote, Vec::new());
         if state.failure().is_none() {
-            host.finished(vote);
+            driver.finished(vote);
             state.history.lock().add(vote);
             state.finish(vote.decree());
         }

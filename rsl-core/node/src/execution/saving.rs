@@ -35,7 +35,7 @@ impl Executor<'_> {
             self.end_save(SaveOutcome::Refused);
             // The application may have allowed saving again before the engine gets the refusal, so the permission is repeated.
             if self.state.allows_saving() {
-                self.host.post(Event::Command(Command::AllowSaveState(true)), true);
+                self.driver.post(Event::Command(Command::AllowSaveState(true)), true);
             }
             return Performed::Done;
         }
@@ -52,7 +52,7 @@ impl Executor<'_> {
         };
         let Some(rest) = rest else { return Performed::Done };
         self.state.order.lock().set_saving_snapshot(true);
-        self.host.post(Event::SavesAside, true);
+        self.driver.post(Event::SavesAside, true);
         Performed::Snapshot(Box::new(SnapshotSave { request, rest }))
     }
 
@@ -155,7 +155,7 @@ impl Executor<'_> {
     }
 
     fn end_save(&self, outcome: SaveOutcome) {
-        self.host.post(Event::Saved(outcome), true);
+        self.driver.post(Event::Saved(outcome), true);
         self.state.order.lock().set_saving_snapshot(false);
     }
 
@@ -196,7 +196,7 @@ impl Executor<'_> {
     /// Writes the state while execution waits. Returns the rest of the save, if that can run concurrently with execution.
     fn save_here(&self, request: &SaveRequest, next_vote: &Vote, disk: &dyn ExecutionDisk) -> Option<Rest> {
         self.state.progress.set_saving(true);
-        self.host.wake_readers();
+        self.driver.wake_readers();
         let mut proof = self.proof();
         let (lock, write) =
             (self.state.callbacks.shared(), &mut |into: &mut dyn Write| self.write_state(into));
@@ -209,7 +209,7 @@ impl Executor<'_> {
         let rest = rest.map_err(|saved| self.report(request, &saved));
         drop(lock);
         self.state.progress.set_saving(false);
-        self.host.wake_readers();
+        self.driver.wake_readers();
         rest.map_err(|outcome| self.end_save(outcome)).ok()
     }
 

@@ -109,7 +109,7 @@ impl<'a> Executor<'a> {
     /// # Errors
     /// When this replica has no such state to give.
     pub fn whole_state(self, recipient: Recipient) -> io::Result<WholeState<'a>> {
-        let Executor { state, host } = self;
+        let Executor { state, host, driver } = self;
         let refused = |why: &str| io::Error::other(why.to_owned());
         let turn =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
@@ -123,7 +123,7 @@ impl<'a> Executor<'a> {
         };
         if !state.offers_state() {
             return Err(refused("its state is not on disk"));
-        } else if !host.is_running() || state.failure().is_some() || state.stored.is_torn() {
+        } else if !driver.is_running() || state.failure().is_some() || state.stored.is_torn() {
             return Err(refused("it does not run"));
         } else if state.progress.lacks_state() {
             return Err(refused("it has to copy a state itself"));
@@ -270,8 +270,8 @@ impl<'a> Executor<'a> {
         self.state.progress.set_lacks_state(false);
         drop(lock);
         tracing::info!(%decree, "the application has loaded the state of another member");
-        self.host.wake_readers();
-        self.host.post(Event::StateArrived, true);
+        self.driver.wake_readers();
+        self.driver.post(Event::StateArrived, true);
     }
 }
 

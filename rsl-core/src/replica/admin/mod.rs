@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::engine::Event;
 use crate::net::admin::{Caller, Requester};
 use crate::node::{Order, Recipient, Wish, WishState};
-use crate::replica::api::{ChangeRefused, Check, MachineHost, Replica, StateMachine};
+use crate::replica::api::{ChangeRefused, Check, Replica, ReplicaHost};
 use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
@@ -39,7 +39,7 @@ const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
 /// Answers for one run of a replica.
 pub(crate) struct Administration {
     replica: Replica,
-    machine: Arc<dyn StateMachine>,
+    machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
     /// Held during a change. The next one has to begin with its result.
     changing: Mutex<()>,
@@ -58,7 +58,7 @@ impl std::fmt::Debug for Administration {
 impl Administration {
     pub(crate) fn new(
         replica: &Replica,
-        machine: &Arc<dyn StateMachine>,
+        machine: &Arc<dyn ReplicaHost>,
         files: &Arc<Files>,
     ) -> Administration {
         Administration {
@@ -174,13 +174,11 @@ impl Administration {
         into: &mut dyn Write,
     ) -> io::Result<()> {
         let shared = self.replica.run();
-        let host = MachineHost::new(&shared, &*self.machine, self.files.directory().path());
-        if let Some(refusal) =
-            host.executor().refuse_member(request).filter(|_| recipient != Recipient::Backup)
-        {
+        let executor = shared.executor(&*self.machine);
+        if let Some(refusal) = executor.refuse_member(request).filter(|_| recipient != Recipient::Backup) {
             return send(&refusal, into);
         }
-        let serve = |into: &mut dyn Write| host.executor().serve_state(recipient, into);
+        let serve = |into: &mut dyn Write| executor.serve_state(recipient, into);
         match request {
             Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
                 self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)

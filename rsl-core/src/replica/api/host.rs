@@ -1,57 +1,91 @@
-//! Connects a node to its [`StateMachine`], and to the threads of the replica.
+//! What a replica needs from its application, and how the callbacks of a [`StateMachine`] provide it.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::state_machine::{Snapshot, StateMachine, StateReader};
-use crate::engine::{Event, StopReason};
-use crate::format::FileName;
-use crate::node::{Cookie, Executor, Host, Notification, Proof, Refused};
-use crate::replica::shared::Shared;
+use super::handle::Replica;
+use super::state_machine::{Execution, Snapshot, StateMachine, StateReader};
+use crate::node::{Cookie, Host, Notification, Refused};
 use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::Decree;
 use crate::wire::Vote;
 
-/// The application of a running replica.
-pub(crate) struct MachineHost<'a> {
-    shared: &'a Shared,
-    machine: &'a dyn StateMachine,
-    /// The directory with the checkpoints.
-    directory: &'a Path,
+/// A [`Host`], with the calls that do not come from the executor.
+pub(crate) trait ReplicaHost: Host + Send + Sync {
+    /// The callbacks for what only a [`StateMachine`] has: fast reads, copies on request, its own resolver, and a say in elections and
+    /// restarts.
+    fn state_machine(&self) -> Option<&dyn StateMachine> {
+        None
+    }
+
+    /// The role of the replica or its hint of the primary has changed. This runs on the thread of the loop, and must not wait.
+    fn leader_may_differ(&self) {}
+
+    /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must
+    /// not wait. With `false`, [`Notification::Abort`] follows in its turn.
+    fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
+        false
+    }
+
+    /// The replica has ended or is about to end. This is the last call [API-106].
+    fn shut_down(&self);
 }
 
-impl<'a> MachineHost<'a> {
-    pub(crate) const fn new(shared: &'a Shared, machine: &'a dyn StateMachine, directory: &'a Path) -> Self {
-        MachineHost { shared, machine, directory }
+/// Runs the callbacks of a [`StateMachine`].
+pub(crate) struct CallbackHost {
+    machine: Arc<dyn StateMachine>,
+    replica: Replica,
+}
+
+impl CallbackHost {
+    pub(crate) fn new(machine: Arc<dyn StateMachine>, replica: &Replica) -> CallbackHost {
+        CallbackHost { machine, replica: replica.clone() }
     }
 
-    pub(crate) fn executor(&self) -> Executor<'_> {
-        Executor { state: self.shared, host: self }
-    }
-
-    /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless
-    /// that leads elsewhere by now, or the directory has moved [HARD-399].
-    pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
-        let (given, own) = (&self.shared.given_dir, self.shared.config.working_dir());
-        let held = self.shared.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
-        match file.strip_prefix(own) {
-            _ if let Some(held) = held.filter(|held| !file.exists() && held.exists()) => held,
-            Ok(rest) if std::path::absolute(given).is_ok_and(|now| now == own) => given.join(rest),
-            _ => file.to_owned(),
-        }
+    /// Makes the first callback, which gives the state machine its replica.
+    pub(crate) fn attach(machine: Arc<dyn StateMachine>, replica: &Replica) -> Arc<dyn ReplicaHost> {
+        machine.attach(replica);
+        Arc::new(CallbackHost::new(machine, replica))
     }
 }
 
-impl Host for MachineHost<'_> {
+impl ReplicaHost for CallbackHost {
+    fn state_machine(&self) -> Option<&dyn StateMachine> {
+        Some(&*self.machine)
+    }
+
+    fn shut_down(&self) {
+        self.machine.shut_down(Refused::ShuttingDown);
+    }
+}
+
+impl Host for CallbackHost {
     fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool {
-        let (reader, path) = checkpoint.map(|(reader, path)| (reader, self.name_of(path))).unzip();
-        let mut checkpoint = reader.zip(path.as_deref()).map(|(reader, path)| LoadedState { reader, path });
-        self.machine.load_state(checkpoint.as_mut().map(|checkpoint| checkpoint as _))
+        let Some((reader, path)) = checkpoint else { return self.machine.load_state(None) };
+        let path = self.replica.shared().name_of(path);
+        self.machine.load_state(Some(&mut LoadedState { reader, path: &path }))
     }
 
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
-        self.machine.execute_decree(vote, cookies, &|| self.shared.failure().is_some())
+        let shared = self.replica.shared();
+        let mut save_state = false;
+        self.machine.before_execute();
+        for request in vote.request_slices() {
+            let mut execution = Execution::new(vote.decree(), cookies());
+            if shared.failure().is_none() {
+                self.machine.execute(request, &mut execution);
+            } else if execution.cookie() != Cookie::NONE {
+                self.machine.abort_request(Refused::ShuttingDown, execution.cookie());
+            }
+            save_state |= execution.wants_save();
+        }
+        // A state on disk would commit a part of the decree, and a restart would skip the rest.
+        if shared.failure().is_none() {
+            self.machine.after_execute();
+        }
+        save_state
     }
 
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
@@ -66,13 +100,9 @@ impl Host for MachineHost<'_> {
         self.machine.snapshot()
     }
 
-    fn proof(&self) -> Option<Proof> {
-        self.machine.checkpoint_proof()
-    }
-
     fn notify(&self, notification: Notification) {
-        let MachineHost { shared, machine, directory } = self;
-        let path = |decree| self.name_of(&directory.join(FileName::Checkpoint(decree).to_string()));
+        let machine = &self.machine;
+        let shared = self.replica.shared();
         match notification {
             Notification::Abort(cookie, why) => machine.abort_request(why, cookie),
             Notification::AbortChange(cookie, why) => machine.abort_change_configuration(why, cookie),
@@ -85,43 +115,11 @@ impl Host for MachineHost<'_> {
             }
             Notification::PrimaryRecovered => machine.notify_primary_recovered(),
             Notification::ConfigurationChanged(cookie) => machine.notify_configuration_changed(cookie),
-            Notification::StateSaved(decree) => machine.state_saved(decree, &path(decree)),
+            Notification::StateSaved(decree) => machine.state_saved(decree, &shared.checkpoint_name(decree)),
             Notification::StateCopied(decree) => {
-                machine.state_copied(decree, Some(&path(decree)), Cookie::NONE)
+                machine.state_copied(decree, Some(&shared.checkpoint_name(decree)), Cookie::NONE)
             }
         }
-    }
-
-    fn post(&self, event: Event, is_urgent: bool) {
-        match event {
-            Event::Executed { decree, save_state } => {
-                self.shared.mailbox.executed(decree, save_state, is_urgent)
-            }
-            event => self.shared.mailbox.event(event),
-        }
-    }
-
-    fn is_running(&self) -> bool {
-        self.shared.is_running()
-    }
-
-    fn stop(&self, reason: StopReason) {
-        self.shared.stop(reason);
-    }
-
-    fn replaying(&self, vote: &Vote) {
-        // The peers are not known yet [API-104].
-        let own =
-            Some(&self.shared.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
-        *self.shared.current_primary.lock() = own.cloned();
-    }
-
-    fn finished(&self, vote: &Vote) {
-        self.shared.reads.executed(vote.decree());
-    }
-
-    fn wake_readers(&self) {
-        self.shared.reads.wake();
     }
 }
 

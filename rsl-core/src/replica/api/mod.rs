@@ -12,6 +12,6 @@ mod wishes;
 
 pub use crate::node::{ChangeRefused, Check};
 pub use handle::Replica;
-pub(crate) use host::{MachineHost, answer_read};
+pub(crate) use host::{CallbackHost, ReplicaHost, answer_read};
 pub(crate) use names::{LookUps, addresses};
 pub use state_machine::{CookieSink, Execution, Snapshot, StateMachine, StateReader, default_resolve};

@@ -9,7 +9,6 @@ use super::names::addresses;
 use crate::replica::shared::{Cookie, Refused};
 use crate::storage::{SaveAnswer, StoredPosition};
 use crate::types::{Decree, Node};
-use crate::wire::Vote;
 
 /// The request that is being executed.
 #[derive(Debug)]
@@ -138,43 +137,6 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that all requests of the decree are executed.
     fn after_execute(&self) {}
 
-    /// The role of the replica or its hint of the primary has changed. This runs on the thread of the loop, and must not wait.
-    #[doc(hidden)]
-    fn leader_may_differ(&self) {}
-
-    /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must
-    /// not wait. With `false`, [`abort_request`](Self::abort_request) follows in its turn.
-    #[doc(hidden)]
-    fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
-        false
-    }
-
-    /// Executes the requests of a decree, each with its cookie. Returns whether one of them has asked for a checkpoint.
-    #[doc(hidden)]
-    fn execute_decree(
-        &self,
-        vote: &Vote,
-        cookies: &mut dyn FnMut() -> Cookie,
-        has_failed: &dyn Fn() -> bool,
-    ) -> bool {
-        let mut save_state = false;
-        self.before_execute();
-        for request in vote.request_slices() {
-            let mut execution = Execution::new(vote.decree(), cookies());
-            if !has_failed() {
-                self.execute(request, &mut execution);
-            } else if execution.cookie() != Cookie::NONE {
-                self.abort_request(Refused::ShuttingDown, execution.cookie());
-            }
-            save_state |= execution.wants_save();
-        }
-        // A state on disk would commit a part of the decree, and a restart would skip the rest.
-        if !has_failed() {
-            self.after_execute();
-        }
-        save_state
-    }
-
     /// For a state on disk: makes everything durable that was executed, and returns how far that is. The application stores the
     /// decree of each request together with its effect; [`Replica::set_identity`] has the set. `None`, the default, means a state
     /// in memory. All members of a set must be of one kind.
@@ -200,12 +162,6 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Then there is no checkpoint or copy, and it is tried again later.
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         Ok(None)
-    }
-
-    /// The proof for a checkpoint of the present state.
-    #[doc(hidden)]
-    fn checkpoint_proof(&self) -> Option<crate::node::Proof> {
-        None
     }
 
     /// Executes a fast read. The state is as new as the read needs it.

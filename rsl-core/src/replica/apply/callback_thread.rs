@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
 
 use crate::engine::{Answer, Event, Question, QuestionId, Status, StopReason};
-use crate::node::ExecutionOrder;
-use crate::replica::api::{CookieSink, MachineHost, StateMachine};
+use crate::node::{ExecutionOrder, Notification};
+use crate::replica::api::{CookieSink, ReplicaHost, StateMachine};
 use crate::replica::catch_up::{Copier, StateCopy};
 use crate::replica::commit::LAST_WRITE;
 use crate::replica::peers::Resolver;
@@ -98,7 +98,7 @@ pub(crate) trait Reload: Send {
 /// The callback thread.
 pub(crate) struct CallbackThread {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) machine: Arc<dyn StateMachine>,
+    pub(crate) machine: Arc<dyn ReplicaHost>,
     pub(crate) tasks: Receiver<CallbackTask>,
     pub(crate) groups: ThreadGroups,
     pub(crate) copier: Arc<Copier>,
@@ -124,13 +124,17 @@ impl CallbackThread {
                 // Without a sender, the start of the replica has failed.
                 None => break,
                 Some(CallbackTask::Ask { question, ask, from }) => thread.survive(|| {
-                    let answer = ask_application(&thread.shared, &*thread.machine, &ask, from.as_ref());
+                    let answer =
+                        ask_application(&thread.shared, thread.machine.state_machine(), &ask, from.as_ref());
                     thread.shared.mailbox.event(Event::Answered { question, answer });
                 }),
                 Some(CallbackTask::Notify(last)) => thread.notifying = last,
                 Some(CallbackTask::Resolve) => thread.survive(|| {
                     let _inside = thread.shared.callbacks.unlocked();
-                    thread.groups.resolving.resolve_due(&*thread.machine, &thread.shared.mailbox);
+                    thread
+                        .groups
+                        .resolving
+                        .resolve_due(thread.machine.state_machine(), &thread.shared.mailbox);
                 }),
                 Some(CallbackTask::Start(copy)) => thread.survive(|| copy.start_or_report()),
                 Some(CallbackTask::Finish { reason, last, unloader }) => {
@@ -151,8 +155,8 @@ impl CallbackThread {
 
     /// Delivers the notifications that come before the next task. A task of the workers returns false when it has to wait.
     fn notify(&mut self) -> bool {
-        let host = MachineHost::new(&self.shared, &*self.machine, self.copier.directory());
-        let tell = |due| self.survive(|| host.executor().deliver(due));
+        let executor = self.shared.executor(&*self.machine);
+        let tell = |due| self.survive(|| executor.deliver(due));
         if self.notifying > 0 && self.shared.execution.deliver(self.notifying, tell) {
             self.notifying = 0;
         }
@@ -201,7 +205,7 @@ impl CallbackThread {
             shared.close_notes();
         }
         let left = shared.order.lock().take_last(&shared);
-        MachineHost::new(&shared, &*machine, copier.directory()).executor().deliver(left);
+        shared.executor(&*machine).deliver(left);
         // This releases the directory. It may be opened again as soon as the replica has ended.
         drop(copier);
         shared.reads.close();
@@ -210,18 +214,18 @@ impl CallbackThread {
         groups.resolver.join();
         let inside = shared.callbacks.unlocked();
         for cookie in shared.reads.drain() {
-            machine.abort_request(Refused::ShuttingDown, cookie);
+            machine.notify(Notification::Abort(cookie, Refused::ShuttingDown));
         }
         if !shared.is_unload_wanted() && shared.failure().is_none() && reload.wants(&reason) {
             // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
             if shared.admission.is_open() {
                 shared.admission.ended();
-                machine.notify_status(false);
+                machine.notify(Notification::Status(false));
             }
             groups.native.join();
             return reload.run(&shared, &reason);
         }
-        machine.shut_down(Refused::ShuttingDown);
+        machine.shut_down();
         drop(inside);
         shared.admission.ended();
         groups.native.join_unless(hangs);
@@ -230,10 +234,10 @@ impl CallbackThread {
 }
 
 /// Asks the application without holding the callback lock. The two questions never overlap, because only this thread
-/// asks them [PROTO-173].
+/// asks them [PROTO-173]. An application without callbacks always consents.
 fn ask_application(
     shared: &Shared,
-    machine: &dyn StateMachine,
+    machine: Option<&dyn StateMachine>,
     ask: &Question,
     from: Option<&Node>,
 ) -> Answer {
@@ -241,7 +245,7 @@ fn ask_application(
     match ask {
         Question::CanBecomePrimary => {
             let mut sink = CookieSink::with_limit(shared.admission.max_cookie_len());
-            if !machine.can_become_primary(&mut sink) {
+            if machine.is_some_and(|machine| !machine.can_become_primary(&mut sink)) {
                 return Answer::MayLead(None);
             }
             let cookie = sink.into_bytes().inspect_err(|len| {
@@ -256,7 +260,8 @@ fn ask_application(
             Answer::MayLead(Some(cookie.into()))
         }
         Question::AcceptMessage { cookie, .. } => {
-            Answer::Accept(from.is_some_and(|node| machine.accept_message_from_replica(node, cookie)))
+            let Some(from) = from else { return Answer::Accept(false) };
+            Answer::Accept(machine.is_none_or(|machine| machine.accept_message_from_replica(from, cookie)))
         }
     }
 }
@@ -293,7 +298,7 @@ mod tests {
             let asked =
                 Question::AcceptMessage { from: node.id, cookie: bytes::Bytes::from_static(b"refuse") };
             for (question, from) in [(Question::CanBecomePrimary, None), (asked, Some(&node))] {
-                sender.send(ask_application(&for_thread, &machine, &question, from)).unwrap();
+                sender.send(ask_application(&for_thread, Some(&machine), &question, from)).unwrap();
             }
         });
         let answer = || answers.recv_timeout(Duration::from_secs(60));

@@ -8,14 +8,14 @@ use std::time::Duration;
 use super::state_copy::copy_state;
 use crate::engine::StopReason;
 use crate::node::{Due, ExecutionDisk, Executor, Performed, SnapshotSave, Step};
-use crate::replica::api::{MachineHost, StateMachine};
+use crate::replica::api::ReplicaHost;
 use crate::replica::files::Files;
 use crate::replica::shared::Shared;
 use crate::threads::catch_panic;
 
 pub(crate) struct ExecutionThread {
     shared: Arc<Shared>,
-    machine: Arc<dyn StateMachine>,
+    machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
     /// The files too, except in tests.
     pub(crate) disk: Arc<dyn ExecutionDisk + Send + Sync>,
@@ -36,7 +36,7 @@ impl Drop for ExecutionThread {
 impl ExecutionThread {
     pub(crate) fn new(
         shared: Arc<Shared>,
-        machine: Arc<dyn StateMachine>,
+        machine: Arc<dyn ReplicaHost>,
         files: Arc<Files>,
     ) -> ExecutionThread {
         ExecutionThread { shared, machine, disk: Arc::clone(&files) as _, files, saving: None }
@@ -45,10 +45,10 @@ impl ExecutionThread {
     /// Runs until the queue is stopped and empty. A task returns false when it has to wait.
     pub(crate) fn run(&mut self) -> bool {
         let (shared, machine, files) = self.parts();
-        let host = MachineHost::new(&shared, &*machine, files.directory().path());
+        let executor = shared.executor(&*machine);
         loop {
             match shared.execution.next() {
-                Due::Step(step) => self.perform(host.executor(), step),
+                Due::Step(step) => self.perform(executor, step),
                 Due::CopyState => copy_state(&shared, &*machine, &files),
                 Due::Notifications => shared.execution.due.notify_one(),
                 Due::Nothing => return false,
@@ -60,7 +60,7 @@ impl ExecutionThread {
         }
     }
 
-    fn parts(&self) -> (Arc<Shared>, Arc<dyn StateMachine>, Arc<Files>) {
+    fn parts(&self) -> (Arc<Shared>, Arc<dyn ReplicaHost>, Arc<Files>) {
         (Arc::clone(&self.shared), Arc::clone(&self.machine), Arc::clone(&self.files))
     }
 
@@ -84,10 +84,10 @@ impl ExecutionThread {
         let (shared, machine, files) = self.parts();
         self.saving = Some(crate::runtime::service_threads::service_thread("rsl save").spawn(move || {
             let _span = shared.span.enter();
-            let host = MachineHost::new(&shared, &*machine, files.directory().path());
+            let executor = shared.executor(&*machine);
             let finish = || {
                 let mut save = save;
-                while let Some(waiting) = host.executor().save_snapshot(save, &*files) {
+                while let Some(waiting) = executor.save_snapshot(save, &*files) {
                     save = *waiting;
                     std::thread::sleep(AGREEMENT_POLL);
                 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::engine::StopReason;
 use crate::node::Performed;
-use crate::replica::api::{MachineHost, StateMachine};
+use crate::replica::api::ReplicaHost;
 use crate::replica::files::Files;
 use crate::replica::shared::Shared;
 use crate::threads::{beside_loop, catch_panic};
@@ -13,15 +13,16 @@ use crate::threads::{beside_loop, catch_panic};
 const LONGEST: Duration = Duration::from_millis(1);
 
 /// Performs the steps that the order lends, and wakes the execution thread for the rest.
-pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn StateMachine, files: &Files) {
-    let (host, begun) = (MachineHost::new(shared, machine, files.directory().path()), shared.clock.now());
+pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
+    let executor = shared.executor(machine);
+    let begun = shared.clock.now();
     let (mut order, mut now) = (shared.order.lock(), begun);
     while now.since(begun) < LONGEST
         && let Some(step) = order.lend(shared)
     {
         drop(order);
         let (started, mut performed) = (now, Performed::Done);
-        let perform = || performed = host.executor().perform(step, files, started);
+        let perform = || performed = executor.perform(step, files, started);
         let panic = beside_loop(|| catch_panic("rsl execute", perform)).err();
         now = shared.clock.now();
         if let Performed::Executed(requests, since) = performed {

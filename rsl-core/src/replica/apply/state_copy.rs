@@ -11,7 +11,7 @@ use crate::net::admin::{self, Way};
 use crate::node::files::Watch;
 use crate::node::{CopyStep, Executor};
 use crate::replica::admin::RETURN;
-use crate::replica::api::{MachineHost, StateMachine};
+use crate::replica::api::ReplicaHost;
 use crate::replica::files::{Copying, Files};
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::types::LogLimit;
@@ -21,13 +21,12 @@ use crate::wire::admin::Request;
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Returns when the application has its state, or the replica ends.
-pub(super) fn copy_state(shared: &Shared, machine: &dyn StateMachine, files: &Files) {
+pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let (executed, timeouts) = (shared.progress.executed(), shared.learn_timeouts());
     tracing::info!(%executed, "the application's state is older than the checkpoint or under repair, and is copied from another member");
-    let host = MachineHost::new(shared, machine, files.directory().path());
-    let executor = host.executor();
+    let executor = shared.executor(machine);
     let fetch = |source: SocketAddrV4, watch: &Watch| {
-        let request = host.executor().state_request(timeouts.receive, watch);
+        let request = shared.executor(machine).state_request(timeouts.receive, watch);
         let open = |request: &Request| admin::open_copy(Way::Port(source, &shared.tls), request, timeouts);
         let stream = Resuming {
             stream: open(&request)?,
@@ -36,7 +35,7 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn StateMachine, files: &Fi
             received: 0,
             opened_at: 0,
         };
-        host.executor().receive_state(&mut watch.reader(stream), watch, files)
+        shared.executor(machine).receive_state(&mut watch.reader(stream), watch, files)
     };
     thread::scope(|scope| {
         let (mut copying, mut limit) = (Copying::new(scope, timeouts.receive, &fetch), LogLimit::default());

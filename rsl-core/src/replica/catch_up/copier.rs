@@ -3,7 +3,6 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddrV4;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -11,7 +10,7 @@ use parking_lot::Mutex;
 use crate::engine::{CheckpointInfo, Command, Event, StopReason};
 use crate::net::learn::{self, LearnCanceller};
 use crate::node::{Offer, Sources};
-use crate::replica::api::StateMachine;
+use crate::replica::api::ReplicaHost;
 use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, Shared};
 use crate::runtime::{Membership, Priority, ThreadGroup, ThreadSpawner, random};
@@ -20,7 +19,7 @@ use crate::types::Decree;
 /// Copies checkpoints for the application.
 pub(crate) struct Copier {
     shared: Arc<Shared>,
-    machine: Arc<dyn StateMachine>,
+    machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
     spawner: Arc<dyn ThreadSpawner>,
     /// The copies that are prepared or run.
@@ -59,8 +58,7 @@ impl StateCopy {
     pub(crate) fn start_or_report(self) {
         let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
         if self.start().is_err() {
-            let (_guard, _inside) = copier.shared.callbacks.shared();
-            copier.machine.state_copied(Decree::ZERO, None, cookie);
+            copier.report(None, cookie);
         }
     }
 }
@@ -68,7 +66,7 @@ impl StateCopy {
 impl Copier {
     pub(crate) fn new(
         shared: &Arc<Shared>,
-        machine: &Arc<dyn StateMachine>,
+        machine: &Arc<dyn ReplicaHost>,
         files: &Arc<Files>,
         spawner: &Arc<dyn ThreadSpawner>,
     ) -> Arc<Copier> {
@@ -82,11 +80,6 @@ impl Copier {
             group: ThreadGroup::default(),
             cancellers: Mutex::default(),
         })
-    }
-
-    /// The directory with the checkpoints.
-    pub(crate) fn directory(&self) -> &Path {
-        self.files.directory().path()
     }
 
     pub(crate) fn prepare(self: &Arc<Self>, cookie: Cookie, sources: Sources) -> StateCopy {
@@ -121,11 +114,15 @@ impl Copier {
             self.files.set_checkpoint(info.decree);
             self.shared.mailbox.event(Event::Command(Command::InstallCheckpoint(info)));
         }
-        let host = crate::replica::api::MachineHost::new(&self.shared, &*self.machine, self.directory());
-        let path: Option<PathBuf> = copied.map(|info| host.name_of(&self.files.checkpoint_path(info.decree)));
-        let decree = copied.map_or(Decree::ZERO, |info| info.decree);
+        self.report(copied.map(|info| info.decree), cookie);
+    }
+
+    /// Tells the state machine that has asked for the copy which checkpoint has arrived, if any.
+    fn report(&self, copied: Option<Decree>, cookie: Cookie) {
+        let Some(machine) = self.machine.state_machine() else { return };
+        let path = copied.map(|decree| self.shared.name_of(&self.files.checkpoint_path(decree)));
         let (_guard, _inside) = self.shared.callbacks.shared();
-        self.machine.state_copied(decree, path.as_deref(), cookie);
+        machine.state_copied(copied.unwrap_or(Decree::ZERO), path.as_deref(), cookie);
     }
 
     fn copy(

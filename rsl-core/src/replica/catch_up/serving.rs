@@ -18,7 +18,7 @@ use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use crate::net::tls::Tls;
 use crate::node::files::Sending;
 use crate::replica::admin::Administration;
-use crate::replica::api::{Replica, StateMachine};
+use crate::replica::api::{Replica, ReplicaHost};
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::settings::Setup;
@@ -58,7 +58,7 @@ impl Servers {
     pub(crate) fn start(
         setup: &Setup,
         replica: &Replica,
-        machine: &Arc<dyn StateMachine>,
+        machine: &Arc<dyn ReplicaHost>,
         files: &Arc<Files>,
         place: Option<Place>,
     ) -> Result<Servers, ServerFailure> {

@@ -11,7 +11,7 @@ use super::hosted_loop::HostedLoop;
 use super::{Driver, Turned};
 use crate::engine::{Consensus, StopReason};
 use crate::node::NodeEvent;
-use crate::replica::api::StateMachine;
+use crate::replica::api::ReplicaHost;
 use crate::replica::apply::execute_on_loop;
 use crate::replica::catch_up::Servers;
 use crate::replica::commit::{Duty, Log};
@@ -23,7 +23,7 @@ use crate::threads::event_loop::Place;
 /// takes too long, the other thread takes the lock, and the two exchange their roles.
 pub(crate) struct LoopThreads<C> {
     shared: Arc<Shared>,
-    machine: Arc<dyn StateMachine>,
+    machine: Arc<dyn ReplicaHost>,
     pub(crate) driver: Mutex<Driver<C>>,
     pub(crate) log: Arc<Log>,
     servers: Mutex<Option<Servers>>,

@@ -17,7 +17,7 @@ use self::sockets::Sockets;
 use crate::engine::{Command, Consensus, Event, PeerLink, Status, StopReason};
 use crate::net::{NetEvent, PacketService};
 use crate::node::{Action, Batch, NodeEvent, ReplicaNode};
-use crate::replica::api::StateMachine;
+use crate::replica::api::ReplicaHost;
 use crate::replica::apply::{CallbackTask, CallbackTasks};
 use crate::replica::catch_up::{Copier, Transfers};
 use crate::replica::files::Files;
@@ -33,7 +33,7 @@ const PAUSED: Duration = Duration::from_millis(10);
 pub(crate) struct Driver<C> {
     shared: Arc<Shared>,
     node: ReplicaNode<C>,
-    machine: Arc<dyn StateMachine>,
+    machine: Arc<dyn ReplicaHost>,
     net: PacketService,
     files: Arc<Files>,
     transfers: Transfers,
@@ -82,7 +82,7 @@ impl Turned {
 
 impl<C: Consensus> Driver<C> {
     pub(crate) fn new(
-        (shared, machine): (&Arc<Shared>, &Arc<dyn StateMachine>),
+        (shared, machine): (&Arc<Shared>, &Arc<dyn ReplicaHost>),
         parts: Parts<C>,
         files: &Arc<Files>,
         transfers: Transfers,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::net::address::real_ip;
-use crate::replica::api::{LookUps, StateMachine, addresses};
+use crate::replica::api::{LookUps, StateMachine, addresses, default_resolve};
 use crate::replica::shared::{LoopMessage, Mailbox};
 use crate::threads::{Next, Signal};
 use crate::types::{LogLimit, MemberId, Node};
@@ -189,7 +189,7 @@ impl Resolver {
     }
 
     /// The resolver thread. A task returns false when it has to wait.
-    pub(crate) fn run(&self, machine: &dyn StateMachine, mailbox: &Mailbox) -> bool {
+    pub(crate) fn run(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) -> bool {
         loop {
             let (node, cause) = match self.next() {
                 Next::Work(due) => due,
@@ -206,7 +206,7 @@ impl Resolver {
     }
 
     /// Makes the look-ups that are due on this thread. The resolver thread then tries again where they have failed.
-    pub(crate) fn resolve_due(&self, machine: &dyn StateMachine, mailbox: &Mailbox) {
+    pub(crate) fn resolve_due(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) {
         let now = Instant::now();
         let is_due = |wanted: &&Wanted| wanted.at <= now;
         let due = |wanted: &Wanted| (wanted.at, wanted.node.clone(), wanted.cause);
@@ -221,7 +221,7 @@ impl Resolver {
     }
 
     /// Resolves a peer, and tells the loop.
-    fn look_up(&self, machine: &dyn StateMachine, mailbox: &Mailbox, node: &Node, cause: Cause) {
+    fn look_up(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox, node: &Node, cause: Cause) {
         let mut turn = self.turn.lock();
         let found = LookUps::during(&mut turn, || self.resolve(machine, node, cause));
         let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
@@ -254,7 +254,12 @@ impl Resolver {
     }
 
     /// Finds the addresses of a peer, and chooses one.
-    fn resolve(&self, machine: &dyn StateMachine, node: &Node, cause: Cause) -> Option<(Node, Found)> {
+    fn resolve(
+        &self,
+        machine: Option<&dyn StateMachine>,
+        node: &Node,
+        cause: Cause,
+    ) -> Option<(Node, Found)> {
         LookUps::take_last();
         let resolved = ask(machine, node)?;
         let looked_up = LookUps::take_last();
@@ -353,10 +358,13 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
 }
 
 /// Asks the application, or the built-in resolver.
-fn ask(machine: &dyn StateMachine, node: &Node) -> Option<Node> {
+fn ask(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
     // The application gets the port in use and may change it.
     let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.voting(true) };
-    let usable = machine.resolve_node(&mut resolved);
+    let usable = match machine {
+        Some(machine) => machine.resolve_node(&mut resolved),
+        None => default_resolve(&mut resolved),
+    };
     (usable && !resolved.ip.is_unspecified() && resolved.rsl_port != 0).then_some(resolved)
 }
 

@@ -1,6 +1,7 @@
 //! What all threads of a replica share: its queues, counters and mailbox.
 
 mod execution_queue;
+mod executor;
 mod health;
 mod histogram;
 mod mailbox;

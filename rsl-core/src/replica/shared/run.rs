@@ -57,6 +57,8 @@ pub(crate) struct Shared {
     pub(crate) state: Arc<NodeState>,
     pub(crate) node: Node,
     pub(crate) config: Config,
+    /// Where checkpoints are saved: the member directory, or the output of a replay.
+    pub(crate) checkpoint_dir: Mutex<std::path::PathBuf>,
     /// See [`Setup::given_dir`].
     pub(crate) given_dir: std::path::PathBuf,
     /// A path that leads to the member directory wherever that moves.
@@ -188,6 +190,7 @@ impl Shared {
         Shared {
             node: setup.node.clone(),
             config: config.clone(),
+            checkpoint_dir: Mutex::default(),
             given_dir: setup.given_dir.clone(),
             runtime: setup.runtime.clone(),
             clock,

@@ -11,8 +11,8 @@ use crate::engine::{Command, Consensus, Engine, Event, StopReason};
 use crate::limits;
 use crate::net::{NetSettings, PacketService};
 use crate::node::start::{Start, Started};
-use crate::node::{NodeSettings, ReplicaNode, Restoring};
-use crate::replica::api::{MachineHost, Replica, StateMachine};
+use crate::node::{NodeSettings, Notification, ReplicaNode, Restoring};
+use crate::replica::api::{CallbackHost, Replica, ReplicaHost, StateMachine};
 use crate::replica::apply::Reload;
 use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
@@ -33,7 +33,15 @@ impl Replica {
     /// # Errors
     /// When the replica cannot run. All resources are then released, and the caller may try again [HARD-542].
     pub fn start(setup: Setup, machine: Arc<dyn StateMachine>) -> Result<Replica, StartError> {
-        Replica::start_with::<Engine>(setup, machine, None)
+        Replica::start_host(setup, |replica| CallbackHost::attach(machine, replica))
+    }
+
+    /// Like [`start`](Replica::start), for either kind of application. `attach` gives the application its replica.
+    pub(crate) fn start_host(
+        setup: Setup,
+        attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
+    ) -> Result<Replica, StartError> {
+        Replica::start_with::<Engine>(setup, attach, None)
     }
 
     /// Starts a replica with another consensus core and its restart function. This is for comparisons with the old
@@ -46,12 +54,12 @@ impl Replica {
         machine: Arc<dyn StateMachine>,
         restore: Restore,
     ) -> Result<Replica, StartError> {
-        Replica::start_with::<C>(setup, machine, Some(restore))
+        Replica::start_with::<C>(setup, |replica| CallbackHost::attach(machine, replica), Some(restore))
     }
 
     fn start_with<C: Consensus + 'static>(
         setup: Setup,
-        machine: Arc<dyn StateMachine>,
+        attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
         restore: Option<Restore>,
     ) -> Result<Replica, StartError> {
         let setup = setup.with_absolute_paths().with_named_tls()?;
@@ -60,7 +68,7 @@ impl Replica {
         let shared = Arc::new(Shared::new(&setup));
         let replica = Replica::new(Arc::clone(&shared));
         replica.register();
-        machine.attach(&replica);
+        let machine = attach(&replica);
         let launcher = Launcher {
             setup,
             machine,
@@ -78,7 +86,7 @@ impl Replica {
 #[derive(Clone)]
 pub(crate) struct Launcher {
     pub(crate) setup: Setup,
-    pub(crate) machine: Arc<dyn StateMachine>,
+    pub(crate) machine: Arc<dyn ReplicaHost>,
     /// The addresses that the peers had last, for a restart in place.
     pub(crate) addresses: Addresses,
     replica: Replica,
@@ -95,7 +103,7 @@ impl Launcher {
         shared.mailbox.close();
         shared.reads.close();
         for cookie in shared.reads.drain() {
-            self.machine.abort_request(Refused::ShuttingDown, cookie);
+            self.machine.notify(Notification::Abort(cookie, Refused::ShuttingDown));
         }
     }
 }
@@ -103,7 +111,8 @@ impl Launcher {
 impl Reload for Launcher {
     fn wants(&self, reason: &StopReason) -> bool {
         let restart = matches!(reason, StopReason::CheckpointCopied | StopReason::Relinquished);
-        restart && (self.setup.config.reload_in_place || self.machine.reload_in_place())
+        let machine = self.machine.state_machine();
+        restart && (self.setup.config.reload_in_place || machine.is_some_and(StateMachine::reload_in_place))
     }
 
     fn run(&self, last: &Shared, reason: &StopReason) {
@@ -122,7 +131,7 @@ impl Reload for Launcher {
             }
             self.abort_reads(&next);
             let _inside = next.callbacks.unlocked();
-            self.machine.shut_down(Refused::ShuttingDown);
+            self.machine.shut_down();
             next.end(StopReason::ReloadFailed(error.to_string()), None);
         } else if last.is_unload_wanted() {
             next.stop(StopReason::Unloaded);
@@ -246,8 +255,9 @@ fn restore_state(
         shared.models_legacy.get_or_init(|| ());
     }
     let path = start.data_directory()?;
-    let host = MachineHost::new(shared, &**machine, &path);
-    let started = start.run(open_journal, &mut Restoring::for_start(host.executor(), &path), &mut random)?;
+    shared.checkpoint_dir.lock().clone_from(&path);
+    let executor = shared.executor(&**machine);
+    let started = start.run(open_journal, &mut Restoring::for_start(executor, &path), &mut random)?;
     shared.held.get_or_init(|| started.files.directory().disk().real_path(&path));
     if !shared.is_reload {
         warn_if_public(&path);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::errors::ReplayError;
 use crate::engine::StopReason;
 use crate::node::Restoring;
-use crate::replica::api::{MachineHost, Replica, StateMachine};
+use crate::replica::api::{CallbackHost, Replica, StateMachine};
 use crate::replica::shared::Shared;
 use crate::settings::{Config, Setup};
 use crate::storage::{Disk, OsDisk, Replayed, offline_replay, save_offline_replay};
@@ -60,8 +60,9 @@ impl Replica {
         let (replica, replayed) = run(&disk, directory, max, machine)?;
         if let Some(replayed) = replayed {
             let shared = replica.shared();
-            let host = MachineHost::new(&shared, &**machine, into);
-            let mut target = Restoring::for_replay(host.executor(), into);
+            *shared.checkpoint_dir.lock() = into.to_owned();
+            let host = CallbackHost::new(Arc::clone(machine), &replica);
+            let mut target = Restoring::for_replay(shared.executor(&host), into);
             save_offline_replay(&disk, into, &replayed, named, &mut target)?;
         }
         Ok(replica)
@@ -92,9 +93,9 @@ fn run(
         shared.end(StopReason::Unloaded, None);
         return Ok((replica, None));
     }
-    machine.attach(&replica);
-    let host = MachineHost::new(&shared, &**machine, directory);
-    let mut target = Restoring::for_replay(host.executor(), directory);
+    *shared.checkpoint_dir.lock() = directory.to_owned();
+    let host = CallbackHost::attach(Arc::clone(machine), &replica);
+    let mut target = Restoring::for_replay(shared.executor(&*host), directory);
     let replayed = offline_replay(disk, directory, max, &mut target);
     if let Some(why) = shared.failure() {
         return Err(ReplayError::Application(why.to_owned()));

@@ -103,7 +103,7 @@ pub(crate) fn spawn<C: Consensus + 'static>(
             (Arc::clone(machine), Arc::clone(shared), Arc::clone(&groups.resolving));
         let resolve = move || {
             let _inside = for_shared.callbacks.unlocked();
-            resolver.run(&*for_machine, &for_shared.mailbox)
+            resolver.run(for_machine.state_machine(), &for_shared.mailbox)
         };
         attach(
             &groups.resolving.changed,
@@ -138,10 +138,13 @@ pub(crate) fn spawn<C: Consensus + 'static>(
         for _ in 0..setup.config.reader_thread_count() {
             let (machine, shared) = (Arc::clone(machine), Arc::clone(shared));
             let read = move || {
-                let answer = |request: Option<&[u8]>, cookie| match shared.failure() {
-                    // The state may have a part of a decree.
-                    Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
-                    None => answer_read(&*machine, request, cookie),
+                let answer = |request: Option<&[u8]>, cookie| {
+                    let Some(machine) = machine.state_machine() else { return };
+                    match shared.failure() {
+                        // The state may have a part of a decree.
+                        Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
+                        None => answer_read(machine, request, cookie),
+                    }
                 };
                 shared.reads.run(&shared.callbacks, shared.config.serialize_fast_reads, answer)
             };

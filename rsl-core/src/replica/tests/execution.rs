@@ -17,12 +17,12 @@ use crate::engine::{
 };
 use crate::node::files::Saved;
 use crate::node::{ExecutionDisk, ExecutionOrder};
-use crate::replica::api::MachineHost;
+use crate::replica::api::{CallbackHost, ReplicaHost};
 use crate::replica::apply::{CallbackTask, CallbackThread, ExecutionThread, Reload, ThreadGroups};
 use crate::replica::catch_up::Copier;
 use crate::replica::files::{FileSettings, Files};
 use crate::replica::shared::{LoopMessage, Shared};
-use crate::replica::{Cookie, Grouping, Refused, StateMachine};
+use crate::replica::{Cookie, Grouping, Refused, Replica};
 use crate::runtime::{NativeThreads, Priority};
 use crate::settings::{ByteSize, Config, Setup};
 use crate::storage::{
@@ -151,6 +151,10 @@ fn empty_files() -> Arc<Files> {
     ))
 }
 
+fn host_of(shared: &Arc<Shared>, machine: &Arc<Recorder>) -> Arc<dyn ReplicaHost> {
+    Arc::new(CallbackHost::new(Arc::clone(machine) as _, &Replica::new(Arc::clone(shared))))
+}
+
 struct Fixture {
     shared: Arc<Shared>,
     machine: Arc<Recorder>,
@@ -167,10 +171,10 @@ impl Fixture {
         let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, node())));
         shared.running();
         let (machine, (sender, numbers)) = (Arc::<Recorder>::default(), mpsc::channel());
-        let (for_shared, for_machine) = (Arc::clone(&shared), Arc::clone(&machine));
+        let host = host_of(&shared, &machine);
+        let for_shared = Arc::clone(&shared);
         let announcer = std::thread::spawn(move || {
-            let host = MachineHost::new(&for_shared, &*for_machine, Path::new(""));
-            let tell = |due| host.executor().deliver(due);
+            let tell = |due| for_shared.executor(&*host).deliver(due);
             numbers.iter().for_each(|last| assert!(for_shared.execution.deliver(last, tell)));
         });
         let disk = FakeDisk { log, ..FakeDisk::default() };
@@ -178,8 +182,11 @@ impl Fixture {
     }
 
     fn executor(&self) -> ExecutionThread {
-        let mut thread =
-            ExecutionThread::new(Arc::clone(&self.shared), Arc::clone(&self.machine) as _, empty_files());
+        let mut thread = ExecutionThread::new(
+            Arc::clone(&self.shared),
+            host_of(&self.shared, &self.machine),
+            empty_files(),
+        );
         thread.disk = Arc::new(self.disk.clone());
         thread
     }
@@ -532,7 +539,7 @@ fn the_end_has_an_order() {
             unreachable!("it is not wanted")
         }
     }
-    let for_run: Arc<dyn StateMachine> = Arc::clone(&machine) as _;
+    let for_run = host_of(&fixture.shared, &machine);
     let copier = Copier::new(&fixture.shared, &for_run, &empty_files(), &(Arc::new(NativeThreads) as _));
     let thread = CallbackThread {
         shared: Arc::clone(&fixture.shared),

@@ -101,13 +101,13 @@ async fn a_handover_reloads_nothing() {
 /// A wait for a checkpoint ends with the leadership that has asked for it, whatever the role is when it is polled.
 #[tokio::test]
 async fn a_checkpoint_is_not_awaited_in_a_later_term() {
-    use crate::replica::StateMachine as _;
+    use crate::node::{Host as _, Notification};
     let machine = machine::Machine::new(Texts::default(), None, 0);
-    machine.notify_status(true);
+    machine.notify(Notification::Status(true));
     let mut checkpoint = pin!(machine.checkpoint_of(crate::types::Decree(5), machine.core.term()));
     begin(checkpoint.as_mut());
-    machine.notify_status(false);
-    machine.notify_status(true);
+    machine.notify(Notification::Status(false));
+    machine.notify(Notification::Status(true));
     assert_eq!(tokio::time::timeout(TEST_TIMEOUT, checkpoint).await, Ok(None));
 }
 

@@ -412,9 +412,10 @@ async fn a_troubled_application_hangs_no_call() {
 /// A failure to save is not a refusal, which would end all checkpoints.
 #[test]
 fn a_failed_save_is_no_refusal() {
-    use crate::replica::{SaveAnswer, StateMachine as _};
+    use crate::node::Host as _;
+    use crate::replica::SaveAnswer;
     let has_failed = Arc::new(AtomicBool::new(false));
     let machine = super::machine::Machine::new(Troubled(has_failed), None, 0);
-    let answers = [(); 2].map(|()| machine.save_state(&mut Vec::new()));
+    let answers = [(); 2].map(|()| machine.save(&mut Vec::new()));
     assert_eq!(answers, [SaveAnswer::Failed, SaveAnswer::Saved]);
 }

@@ -96,7 +96,7 @@ async fn once(member: &Replicated<OnDisk<Ledger>>) -> u64 {
 /// Makes the store of a member durable, and stops it.
 async fn stop_in_sync(set: &mut Set, member: usize) {
     commands(set).await;
-    crate::replica::StateMachine::stored_position(&*set.member(member).0.machine).unwrap();
+    crate::node::Host::stored_position(&*set.member(member).0.machine).unwrap();
     set.stop(member).await;
 }
 

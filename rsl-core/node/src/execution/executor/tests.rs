@@ -24,6 +24,10 @@ impl Host for Machine {
     fn save(&self, _: &mut dyn Write) -> SaveAnswer { unreachable!() }
     fn snapshot(&self) -> io::Result<Option<Snapshot>> { unreachable!() }
     fn notify(&self, _: Notification) {}
+}
+
+#[rustfmt::skip]
+impl ExecutionDriver for Machine {
     fn post(&self, _: Event, _: bool) {}
     fn is_running(&self) -> bool { true }
     fn stop(&self, reason: StopReason) { self.1.replace(Some(reason)); }
@@ -46,6 +50,7 @@ fn an_entry_that_was_not_committed_ends_the_replica() {
     let state = NodeState::new(Admission::new(1, 1), 0, CallbackLock::default());
     state.history.lock().add(&vote("committed").unwrap());
     let host = Machine(vote("replaced").unwrap(), RefCell::default());
-    Executor { state: &state, host: &host }.perform(Step::ReadBack(Decree(1), Decree(1)), &host, Instant(0));
+    let executor = Executor { state: &state, host: &host, driver: &host };
+    executor.perform(Step::ReadBack(Decree(1), Decree(1)), &host, Instant(0));
     assert!(matches!(host.1.take(), Some(StopReason::LogFailed(why)) if why.contains("another entry")));
 }

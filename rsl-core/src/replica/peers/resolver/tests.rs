@@ -117,7 +117,7 @@ fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<Ipv4A
         return None;
     }
     std::thread::scope(|scope| {
-        let thread = scope.spawn(|| resolver.run(book, mailbox));
+        let thread = scope.spawn(|| resolver.run(Some(book), mailbox));
         while !resolver.state.lock().wanted.is_empty() {
             std::thread::yield_now();
         }
@@ -177,7 +177,7 @@ fn peers_are_resolved_when_wanted() {
     let resolver = Arc::clone(&book.1);
     let thread = {
         let (resolver, mailbox, book) = (Arc::clone(&resolver), Arc::clone(&mailbox), Arc::clone(&book));
-        std::thread::spawn(move || resolver.run(&*book, &mailbox))
+        std::thread::spawn(move || resolver.run(Some(&*book), &mailbox))
     };
     let until = |condition: &dyn Fn() -> bool| {
         let deadline = Instant::now() + Duration::from_secs(60);

@@ -1,0 +1,65 @@
+//! Connects the node's executor to the other threads of a replica, and names the files that the application sees.
+
+use std::path::{Path, PathBuf};
+
+use super::run::Shared;
+use crate::engine::{Event, StopReason};
+use crate::format::FileName;
+use crate::node::{ExecutionDriver, Executor, Host};
+use crate::types::Decree;
+use crate::wire::Vote;
+
+impl Shared {
+    pub(crate) fn executor<'a>(&'a self, host: &'a dyn Host) -> Executor<'a> {
+        Executor { state: self, host, driver: self }
+    }
+
+    /// The [name](Self::name_of) of the checkpoint of this decree.
+    pub(crate) fn checkpoint_name(&self, decree: Decree) -> PathBuf {
+        let file = self.checkpoint_dir.lock().join(FileName::Checkpoint(decree).to_string());
+        self.name_of(&file)
+    }
+
+    /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless
+    /// that leads elsewhere by now, or the directory has moved [HARD-399].
+    pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
+        let (given, own) = (&self.given_dir, self.config.working_dir());
+        let held = self.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
+        match file.strip_prefix(own) {
+            _ if let Some(held) = held.filter(|held| !file.exists() && held.exists()) => held,
+            Ok(rest) if std::path::absolute(given).is_ok_and(|now| now == own) => given.join(rest),
+            _ => file.to_owned(),
+        }
+    }
+}
+
+impl ExecutionDriver for Shared {
+    fn post(&self, event: Event, is_urgent: bool) {
+        match event {
+            Event::Executed { decree, save_state } => self.mailbox.executed(decree, save_state, is_urgent),
+            event => self.mailbox.event(event),
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        Shared::is_running(self)
+    }
+
+    fn stop(&self, reason: StopReason) {
+        Shared::stop(self, reason);
+    }
+
+    fn replaying(&self, vote: &Vote) {
+        // The peers are not known yet [API-104].
+        let own = Some(&self.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
+        *self.current_primary.lock() = own.cloned();
+    }
+
+    fn finished(&self, vote: &Vote) {
+        self.reads.executed(vote.decree());
+    }
+
+    fn wake_readers(&self) {
+        self.reads.wake();
+    }
+}
