@@ -41,7 +41,7 @@ defaults that need no change to your callbacks.
 These settings concern callbacks, or members that still run the legacy library.";
 
 /// The headings in their order, each with the text before its table.
-const GROUPS: [(Group, &str, &str); 7] = [
+const GROUPS: [(Group, &str, &str); 8] = [
     (
         Group::First,
         "The ten that you may need",
@@ -52,6 +52,7 @@ const GROUPS: [(Group, &str, &str); 7] = [
         "TLS",
         "The page [TLS](TLS.md) has the details. The tool `rsl` takes the `tls_` settings as flags or environment variables.",
     ),
+    (Group::Replicated, "Only for `Replicated`", "In Rust, their methods belong to `Settings`."),
     (Group::Tuning, "Timeouts, limits and alerts", "The defaults suit nearly every service."),
     (
         Group::Many,

@@ -32,12 +32,9 @@ pub async fn start<A: Replicable>(
     first: A,
     create: Option<(Create<A>, Objects)>,
 ) -> Result<Replicated<A>, StartFailure> {
-    let (memory, create) = (
-        settings.stream_memory,
-        create.map(|(create, objects)| (Box::new(move || Typed(create())) as _, objects)),
-    );
+    let create = create.map(|(create, objects)| (Box::new(move || Typed(create())) as _, objects));
     settings.has_own_runtime = true;
-    Replicated::launch(settings, move || Machine::new(first, create, memory)).await
+    Replicated::launch(settings, move |memory| Machine::new(first, create, memory)).await
 }
 
 /// Marks the log entries of the replica with this number, in the field `log` of their span.

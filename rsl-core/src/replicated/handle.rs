@@ -64,7 +64,6 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
     pub(super) budget: Budget,
-    pub(super) key_memory: u64,
     /// The members as last seen. A replica that restarts in place knows none until it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
 }
@@ -161,9 +160,8 @@ impl<A: Application> Replicated<A> {
         settings: Settings,
         create: impl Fn() -> A + Send + Sync + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
-        let memory = settings.stream_memory;
         let objects = if size_of_val(&create) == 0 { Objects::Separate } else { Objects::MayShare };
-        Replicated::launch(settings, move || {
+        Replicated::launch(settings, move |memory| {
             let first = create();
             if let Some(flaw) = first.flaw_of_type() {
                 tracing::error!(alert = true, flaw, "the state cannot be saved");
@@ -181,18 +179,17 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
     /// # Errors
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
     pub async fn start_on_disk(settings: Settings, application: D) -> Result<Self, StartFailure> {
-        let memory = settings.stream_memory;
-        Replicated::launch(settings, move || Machine::new(OnDisk(application), None, memory)).await
+        Replicated::launch(settings, move |memory| Machine::new(OnDisk(application), None, memory)).await
     }
 }
 
 impl<A: Replicable> Replicated<A> {
+    /// `machine` gets the setting `stream_memory`.
     pub(super) async fn launch(
         settings: Settings,
-        machine: impl FnOnce() -> Machine<A> + Send + 'static,
+        machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
-        let (read_timeout, runtime) = (settings.read_timeout, Handle::try_current().ok());
-        let (key_memory, stops_host) = (settings.key_memory, settings.stops_host);
+        let runtime = Handle::try_current().ok();
         // A runtime of one thread runs its tasks only while somebody blocks on it, and calls may come from elsewhere.
         let is_driven = |runtime: &Handle| {
             settings.has_own_runtime || runtime.runtime_flavor() == RuntimeFlavor::MultiThread
@@ -201,21 +198,23 @@ impl<A: Replicable> Replicated<A> {
         let setup = settings.into_setup()?;
         // The thread makes the handle too, so that a start which is given up drops it, and thereby ends the replica.
         let start = move || {
-            let machine = Arc::new(within(runtime.as_ref(), machine).ending_calls_on(helpers.as_ref()));
+            let memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
+            let machine = within(runtime.as_ref(), || machine(memory));
+            let machine = Arc::new(machine.ending_calls_on(helpers.as_ref()));
             let replica = Replica::start_host(setup, |replica| machine.attach(replica))?;
-            let reads = Reads::new(replica.clone(), read_timeout, helpers);
-            let members = Mutex::new(replica.configuration().1);
             let run = replica.run();
+            let reads = Reads::new(replica.clone(), run.config.read_timeout, helpers);
+            let members = Mutex::new(replica.configuration().1);
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.admission.longest_request());
-            let inner = Inner { replica, machine, reads, budget, key_memory, members };
+            let inner = Inner { replica, machine, reads, budget, members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
             inner.machine.freshness.start(
                 inner.replica.clone(),
                 inner.machine.progress.clone(),
-                read_timeout,
+                run.config.read_timeout,
             );
             inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;
-            if stops_host {
+            if run.config.stop_host {
                 exit_after_failure(inner.replica.clone()).map_err(StartFailure::Thread)?;
             }
             Ok(Replicated(Arc::new(inner)))

@@ -58,7 +58,8 @@ impl<A: Replicable> Replicated<A> {
 
     pub(super) fn key(&self, key: &[u8], retention: Duration) -> Result<Key, WriteError> {
         let (hash, retention) = encoded(key, retention)?;
-        Ok(self.0.machine.core.key(hash, retention, self.0.key_memory))
+        let memory = self.0.replica.shared().config.key_memory;
+        Ok(self.0.machine.core.key(hash, retention, memory.as_bytes()))
     }
 }
 

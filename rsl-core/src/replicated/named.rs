@@ -4,15 +4,11 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use super::{Member, Settings};
-use crate::node::replicated::KEY_COST;
-use crate::replica::ByteSize;
-use crate::settings::{check, letters, parse};
+use crate::settings::{ALL, Group, Setting, check, letters};
 use crate::types::MemberId;
 
 /// Those of the member. A test set chooses them itself.
 const OWN: [&str; 6] = ["directory", "store", "id", "members", "address", "client_address"];
-/// The others that are not in the table of settings.
-const MORE: [&str; 4] = ["read_timeout", "stream_memory", "key_memory", "stop_host"];
 
 /// Settings by name. Of two with the same name the later one counts. Each error begins with the name as it was written.
 #[derive(Clone, Debug)]
@@ -27,15 +23,28 @@ impl Named {
     /// When a name is unknown, or a value of the table of settings is wrong.
     pub fn new(pairs: Vec<(String, String)>) -> Result<Named, String> {
         let named = Named(pairs);
-        named
-            .of_table()
-            .try_for_each(|(name, value)| check(name, value))
-            .map_err(|error| error.to_string())?;
+        for (name, value) in named.of_setup().chain(named.of_replicated()) {
+            check(name, value).map_err(|error| error.to_string())?;
+        }
         Ok(named)
     }
 
-    fn of_table(&self) -> impl Iterator<Item = &(String, String)> {
-        self.0.iter().filter(|(name, _)| !is_among(&OWN, name) && !is_among(&MORE, name))
+    fn of_setup(&self) -> impl Iterator<Item = &(String, String)> {
+        let is_of_replicated =
+            |name: &str| Setting::find(name).is_some_and(|setting| setting.group == Group::Replicated);
+        self.0.iter().filter(move |(name, _)| !is_among(&OWN, name) && !is_of_replicated(name))
+    }
+
+    fn of_replicated(&self) -> impl Iterator<Item = &(String, String)> {
+        ALL.iter()
+            .filter(|setting| setting.group == Group::Replicated)
+            .filter_map(|setting| self.last(setting.name))
+    }
+
+    /// The last pair with this name, unless its value is blank.
+    fn last(&self, name: &str) -> Option<&(String, String)> {
+        let found = self.0.iter().rfind(|(written, _)| is_among(&[name], written));
+        found.filter(|(_, value)| !value.trim().is_empty())
     }
 
     /// `None` if it is missing or blank.
@@ -44,9 +53,7 @@ impl Named {
         name: &str,
         read: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, String> {
-        let found = self.0.iter().rfind(|(written, _)| is_among(&[name], written));
-        found
-            .filter(|(_, value)| !value.trim().is_empty())
+        self.last(name)
             .map(|(written, value)| read(value.trim()).map_err(|error| format!("{written}: {error}")))
             .transpose()
     }
@@ -111,7 +118,7 @@ impl Named {
                     .to_owned());
             }
         };
-        Ok(self.adjust()?(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment))
+        Ok(self.adjust()(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment))
     }
 
     /// The directory, the id and the members for a restore.
@@ -135,36 +142,28 @@ impl Named {
     /// What they change in the settings of a test set.
     ///
     /// # Errors
-    /// When one is wrong, or belongs to a single member.
+    /// When one belongs to a single member.
     pub fn for_test_set(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
         match self.0.iter().find(|(name, _)| is_among(&OWN, name)) {
             Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),
-            None => self.adjust(),
+            None => Ok(self.adjust()),
         }
     }
 
-    fn adjust(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
-        let read_timeout = self.get("read_timeout", parse)?;
-        let memory = self.get("stream_memory", parse::<ByteSize>)?;
-        let key_memory = self.get("key_memory", |text| match parse::<ByteSize>(text) {
-            Ok(size) if size.as_bytes() < KEY_COST => Err(format!("one key needs {KEY_COST} bytes")),
-            size => size.map(ByteSize::as_bytes).map_err(|error| error.to_string()),
-        })?;
-        let stops_host = self.get("stop_host", parse)?;
-        let of_table: Vec<_> = self.of_table().cloned().collect();
-        Ok(move |mut settings: Settings| {
-            settings.read_timeout = read_timeout.unwrap_or(settings.read_timeout);
-            settings.stream_memory = memory
-                .map_or(settings.stream_memory, |size| size.as_bytes().try_into().unwrap_or(usize::MAX));
-            settings.key_memory = key_memory.unwrap_or(settings.key_memory);
-            settings.stops_host = stops_host.unwrap_or(settings.stops_host);
-            let of_table = of_table.clone();
+    fn adjust(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
+        let named = self.clone();
+        move |mut settings: Settings| {
+            // These are set at once, so that a later call of their method in `Settings` overrides them.
+            for (name, value) in named.of_replicated() {
+                settings.config.0.set(name, name, value.as_ref()).expect("it was checked");
+            }
+            let named = named.clone();
             settings.setup(move |setup| {
-                of_table
-                    .iter()
+                named
+                    .of_setup()
                     .fold(setup, |setup, (name, value)| setup.set(name, value).expect("it was checked"))
             })
-        })
+        }
     }
 }
 
@@ -173,6 +172,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::node::replicated::KEY_COST;
+    use crate::settings::ConfigBuilder;
 
     fn settings(more: &[(&str, &str)]) -> Result<Settings, String> {
         named(more)?.settings()
@@ -215,11 +216,59 @@ mod tests {
     fn values_reach_the_replica() {
         let more = [("ReadTimeout", "2 s"), ("election-delay", "3 s"), ("ClientAddress", "http://a")];
         let settings = settings(&more).unwrap();
-        assert_eq!(settings.read_timeout, Duration::from_secs(2));
         let setup = settings.into_setup().unwrap();
+        assert_eq!(setup.config().read_timeout, Duration::from_secs(2));
         assert_eq!(setup.config().election_delay, Duration::from_secs(3));
         assert_eq!(setup.client_address.as_deref(), Some(&b"http://a"[..]));
         assert_eq!(setup.members.unwrap().nodes.len(), 3);
+    }
+
+    fn values(settings: Settings) -> (u64, u64, u64, bool) {
+        let config = settings.into_setup().unwrap().config;
+        (
+            config.read_timeout.as_secs(),
+            config.stream_memory.as_bytes(),
+            config.key_memory.as_bytes(),
+            config.stop_host,
+        )
+    }
+
+    const CHOSEN: [(&str, &str); 4] =
+        [("ReadTimeout", "1 s"), ("StreamMemory", "10"), ("KeyMemory", "1000"), ("StopHost", "on")];
+
+    #[test]
+    fn a_method_overrides_a_name_and_a_variable_overrides_both() {
+        let by_name = settings(&CHOSEN).unwrap();
+        assert_eq!(values(by_name.clone()), (1, 10, 1000, true));
+        let by_method =
+            by_name.read_timeout(Duration::from_secs(2)).stream_memory(20).key_memory(2000).stop_host(false);
+        assert_eq!(values(by_method.clone()), (2, 20, 2000, false));
+        let variable = |name: &str| match name {
+            "RSL_READ_TIMEOUT" => Some("3 s".into()),
+            "RSL_STREAM_MEMORY" => Some("30".into()),
+            "RSL_KEY_MEMORY" => Some("3000".into()),
+            "RSL_STOP_HOST" => Some("on".into()),
+            _ => None,
+        };
+        assert_eq!(values(by_method.setup(move |setup| setup.variables(variable))), (3, 30, 3000, true));
+    }
+
+    #[test]
+    fn a_fresh_builder_keeps_the_settings_of_replicated() {
+        let settings = settings(&CHOSEN).unwrap().config(|_| ConfigBuilder::new("d"));
+        assert_eq!(values(settings), (1, 10, 1000, true));
+    }
+
+    #[test]
+    fn a_blank_setting_of_replicated_has_its_default() {
+        let pairs = [CHOSEN, CHOSEN.map(|(name, _)| (name, " "))].concat();
+        assert_eq!(values(settings(&pairs).unwrap()), (30, 8 << 20, 512 << 20, false));
+    }
+
+    #[test]
+    fn key_memory_has_room_for_a_key() {
+        let is_taken = |bytes: u64| settings(&[("key_memory", &bytes.to_string())]).is_ok();
+        assert_eq!([KEY_COST - 1, KEY_COST, u64::MAX].map(is_taken), [false, true, true]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::named::Named;
-use crate::replica::{ConfigBuilder, ConfigError, Setup, StartError};
+use crate::replica::{ByteSize, Config, ConfigBuilder, ConfigError, Setup, StartError};
 use crate::settings::forms::Address;
 use crate::types::{MemberId, MemberIdError, MemberSet, Node};
 
@@ -149,14 +149,10 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
 /// [`Setup::for_new_service`], and a leader that hands over [keeps its state](Setup::step_down_in_place).
 #[derive(Clone)]
 pub struct Settings {
-    config: ConfigBuilder,
+    pub(super) config: ConfigBuilder,
     own: Member,
     members: Option<Vec<Member>>,
     adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
-    pub(super) read_timeout: Duration,
-    pub(super) stream_memory: usize,
-    pub(super) key_memory: u64,
-    pub(super) stops_host: bool,
     /// The start runs on a runtime of the library, which is never idle.
     pub(super) has_own_runtime: bool,
 }
@@ -211,10 +207,6 @@ impl Settings {
             own,
             members: None,
             adjust: Arc::new(|setup| setup),
-            read_timeout: Duration::from_secs(30),
-            stream_memory: 8 << 20,
-            key_memory: 512 << 20,
-            stops_host: false,
             has_own_runtime: false,
         }
     }
@@ -229,7 +221,14 @@ impl Settings {
     /// Changes parameters of the replica.
     #[must_use]
     pub fn config(mut self, change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Settings {
+        // `change` may return a fresh builder, which has no methods for these settings.
+        let Config { read_timeout, stream_memory, key_memory, stop_host, .. } = self.config.0;
         self.config = change(self.config);
+        let config = &mut self.config.0;
+        config.read_timeout = read_timeout;
+        config.stream_memory = stream_memory;
+        config.key_memory = key_memory;
+        config.stop_host = stop_host;
         self
     }
 
@@ -244,7 +243,7 @@ impl Settings {
     /// Sets how long a read waits in all: for a majority, and for this member to catch up or to restart in place. Default 30 s.
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {
-        self.read_timeout = timeout;
+        self.config.0.read_timeout = timeout;
         self
     }
 
@@ -252,21 +251,21 @@ impl Settings {
     /// room for one key in each 256 bytes, and half of the bytes are for their answers. Default 512 MiB.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {
-        self.key_memory = bytes;
+        self.config.0.key_memory = ByteSize::bytes(bytes);
         self
     }
 
     /// Ends the process with the exit code 1 when the member ends by itself, so that its service manager starts it again.
     #[must_use]
     pub const fn stop_host(mut self, stops: bool) -> Settings {
-        self.stops_host = stops;
+        self.config.0.stop_host = stops;
         self
     }
 
     /// Sets how many bytes of the newest commands and answers are kept for [`stream`](super::Replicated::stream). Default 8 MiB.
     #[must_use]
     pub const fn stream_memory(mut self, bytes: usize) -> Settings {
-        self.stream_memory = bytes;
+        self.config.0.stream_memory = ByteSize::bytes(bytes as u64);
         self
     }
 

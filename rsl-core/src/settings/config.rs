@@ -64,7 +64,7 @@ pub enum ConfigError {
 
 /// Builds a [`Config`]. It starts with the legacy defaults, and [`build`](Self::build) checks the ranges.
 #[derive(Clone, Debug)]
-pub struct ConfigBuilder(pub(super) Config);
+pub struct ConfigBuilder(pub(crate) Config);
 
 impl ConfigBuilder {
     /// All defaults, with this working directory. Legacy: m_workingDir.

@@ -44,7 +44,8 @@ macro_rules! settings {
         )* }
         options { $(
             $(#[doc = $o_about:literal])+ $o_name:ident: $o_type:ty = $o_default:literal
-            $(, new $o_new:literal)? $(, also $also:literal)? $(, by $argument:ty)? $(, under $o_group:ident)?;
+            $(, new $o_new:literal)? $(, in $o_low:literal ..= $o_high:literal)? $(, also $also:literal)?
+            $(, by $argument:ty)? $(, under $o_group:ident)?;
         )* }
     ) => {
         use super::declare::{group, optional, setter};
@@ -124,7 +125,7 @@ macro_rules! settings {
                 about: concat!($($o_about),+),
                 default: $o_default,
                 for_new_services: optional!($($o_new)?),
-                range: None,
+                range: optional!($(($o_low, $o_high))?),
                 other_name: optional!($($also)?),
                 form: <$o_type>::FORM,
                 alone: <$o_type>::ALONE,

@@ -50,7 +50,7 @@ impl Setup {
         self.variables(|name| std::env::var_os(name))
     }
 
-    pub(super) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
+    pub(crate) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
         let (before, defaults) = (self.config.clone(), Config::defaults(PathBuf::new()));
         for (row, setting) in ALL.iter().enumerate() {
             let variable = setting.variable();
@@ -84,7 +84,9 @@ mod tests {
 
     #[test]
     fn only_a_variable_without_a_meaning_gets_a_warning() {
-        for known in ["PATH", "RSL", "RSL_JOURNAL", "RSL_LOG", "RSL_TLS_CERTS", "RSL_GOLDEN_DIR"] {
+        for known in
+            ["PATH", "RSL", "RSL_JOURNAL", "RSL_KEY_MEMORY", "RSL_LOG", "RSL_TLS_CERTS", "RSL_GOLDEN_DIR"]
+        {
             assert_eq!(doubt(known), None);
         }
         assert_eq!(doubt("Rsl__Tls__Issuers"), None);

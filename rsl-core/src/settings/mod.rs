@@ -1,4 +1,4 @@
-//! The settings of a replica. Each has a method of [`ConfigBuilder`] or [`Setup`], and a name for [`Setup::set`].
+//! The settings of a replica. Most have a method of [`ConfigBuilder`] or [`Setup`], and each has a name for [`Setup::set`].
 //! `docs/SETTINGS.md` lists them, and so does [`ALL`].
 
 mod addresses;
@@ -26,7 +26,7 @@ pub use table::{ALL, Config};
 #[doc(hidden)]
 pub use tls::configure_tls;
 pub use value::ByteSize;
-use value::{Bad, OFF, Range, Value, is_among, is_blank};
+use value::{Bad, OFF, Range, is_among, is_blank};
 
 /// The part of the manual that lists a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,8 @@ pub enum Group {
     Hardware,
     /// Accepted only because the legacy library has them.
     NoEffect,
+    /// For `Replicated` alone. Their methods belong to its `Settings`.
+    Replicated,
 }
 
 /// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not set".
@@ -101,7 +103,7 @@ impl Setting {
         self.default.split(' ').next() == Some("0")
     }
 
-    fn find(name: &str) -> Option<&'static Setting> {
+    pub(crate) fn find(name: &str) -> Option<&'static Setting> {
         Setting::row(name).map(|row| &ALL[row])
     }
 
@@ -121,15 +123,9 @@ pub fn check(name: &str, value: impl AsRef<OsStr>) -> Result<(), ConfigError> {
     Config::defaults(Default::default()).set(name, name, value.as_ref())
 }
 
-/// A value in the form that the table of settings takes.
-#[cfg(feature = "replicated")]
-pub(crate) fn parse<T: Value>(text: &str) -> Result<T, String> {
-    T::parse(text).ok().flatten().ok_or_else(|| format!("{text:?} is not {}", T::FORM))
-}
-
 impl Config {
     /// Sets the setting `name`. Errors name the setting as `spelled`.
-    fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
+    pub(crate) fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];
         let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];

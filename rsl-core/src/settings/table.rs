@@ -204,6 +204,15 @@ settings! {
         /// A build of a `Replicated` service must reproduce the digests that earlier builds have put into the log. If you have changed the
         /// digest on purpose, set this to the version of the service that made the change. The digests of lower versions are then ignored.
         digest_since_version: u32 = "0", by u32;
+        /// A read fails after this time. So does a subscription at a member that has not been current for this long.
+        read_timeout: Duration = "30 s", under Replicated;
+        /// A member keeps this many bytes of the newest commands and answers for streams and subscriptions.
+        stream_memory: ByteSize = "8 MiB", under Replicated;
+        /// This setting limits the set's table of idempotency keys when this member writes a key.
+        key_memory: ByteSize = "512 MiB", in "256" ..= "18446744073709551615", under Replicated;
+        /// If the member ends by itself, the library calls `exit(1)`. If your `main` returns after `ended()`, it may end the process first,
+        /// so let it return an error too. A .NET host is stopped in order instead, unless `RSL_STOP_HOST` turns this setting on.
+        stop_host: bool = "off", under Replicated;
         /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;
         /// A full log file causes a checkpoint only once the log since the last checkpoint has half of that checkpoint's size. A large

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
-use rsl_core::settings::{self, ALL, ConfigError, Setting, Setup};
+use rsl_core::settings::{self, ALL, ConfigError, Group, Setting, Setup};
 
 /// The defaults of the host contract, where they differ from those of the library.
 const FOR_TESTS: [(&str, &str); 13] = [
@@ -41,9 +41,10 @@ impl SettingArgs {
     }
 }
 
-/// The settings for TLS have their flags in [`TlsArgs`](crate::common::tls::TlsArgs), which all commands share.
-fn without_tls() -> impl Iterator<Item = &'static Setting> {
-    ALL.iter().filter(|setting| !setting.is_for_tls())
+/// The settings for TLS have their flags in [`TlsArgs`](crate::common::tls::TlsArgs), which all commands share. A host runs no
+/// `Replicated`.
+fn with_flags() -> impl Iterator<Item = &'static Setting> {
+    ALL.iter().filter(|setting| !setting.is_for_tls() && setting.group != Group::Replicated)
 }
 
 /// The flag of a setting, and that of its other name. They are separate because the other name may imply a unit.
@@ -69,7 +70,7 @@ fn arg(setting: &Setting, flag: &str) -> Arg {
 
 impl FromArgMatches for SettingArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<SettingArgs, clap::Error> {
-        let all = without_tls().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
+        let all = with_flags().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
         let mut given: Vec<String> = all.filter(|flag| matches.contains_id(flag)).collect();
         given.sort_by_key(|flag| matches.index_of(flag));
         let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
@@ -84,7 +85,7 @@ impl FromArgMatches for SettingArgs {
 
 impl clap::Args for SettingArgs {
     fn augment_args(mut command: Command) -> Command {
-        for setting in without_tls() {
+        for setting in with_flags() {
             let (flag, other) = flags(setting);
             let also = other.iter().map(|other| format!(" Also --{other}.")).collect::<String>();
             let help = format!("{} VALUE is {}.{also}", setting.about().replace("**", ""), setting.form);
