@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::LegacyModel;
 use rsl_core_protocol::engine::{
-    Absence, Concern, Consensus, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe,
-    ReadToken, Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
+    Consensus, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, ReadToken, Recovered,
+    Restart, Role, Settings, Status, Window,
 };
 use rsl_core_protocol::format::Progress;
-use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use rsl_core_protocol::wire::{Message, Reach, StatusResponse, Vote};
+use rsl_core_protocol::types::{Ballot, Decree, Instant, Position, ProtocolVersion};
+use rsl_core_protocol::wire::{StatusResponse, Vote};
 
 /// The engine or the model. Its methods mirror those of [`Consensus`].
 #[derive(Debug)]
@@ -158,18 +158,12 @@ impl Consensus for Core {
     }
 
     forward! { &self:
-        has_identity() -> bool, deadline() -> Option<Instant>, version() -> ProtocolVersion, status() -> Status,
-        role() -> Role, is_primary() -> bool, passed() -> Decree, accepted() -> Decree, is_pipelining() -> bool,
-        return_mark() -> Option<Position>, must_relearn() -> bool, has_held() -> Decree,
-        waits_for() -> Option<Wait>, has_founded() -> bool, is_fetching() -> bool, reached() -> (Position, u32),
-        reach() -> Reach, unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
-        concern(event: &Event) -> Concern,
-        absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
+        deadline() -> Option<Instant>, version() -> ProtocolVersion, status() -> Status, role() -> Role,
+        is_primary() -> bool, is_pipelining() -> bool, return_mark() -> Option<Position>, must_relearn() -> bool,
     }
 
     forward! { &mut self:
         handle(now: Instant, events: Vec<Event>, output: &mut Output),
-        handle_reads(now: Instant, events: Vec<Event>, output: &mut Output),
         notice(notice: Notice<'_>),
         step(now: Instant, inputs: Vec<Input>, output: &mut Output),
         turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),

@@ -34,8 +34,9 @@ pub use execution::{
     Step, WholeState,
 };
 pub use node::{
-    Action, CookieMaker, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,
-    ServiceStatus, Sources, Wish, WishState, check_list, edited, is_met, is_same_place, named_by,
+    Action, AnyNode, CookieMaker, Environment, LegacyNode, Mark, NodeEvent, NodeSettings, Observation, Offer,
+    Order, OtherCore, ReplicaNode, ServiceStatus, Sources, Wish, WishState, check_list, edited, is_met,
+    is_same_place, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;

@@ -63,7 +63,7 @@ impl Node {
 
     /// The ballot of the newest vote of a running member.
     fn newest_ballot(&self) -> Option<Ballot> {
-        Some(self.process.as_ref()?.core().status().accepted.ballot)
+        Some(self.process.as_ref()?.node.status().accepted.ballot)
     }
 
     fn set_identity(&self) -> Option<SetId> {

@@ -104,7 +104,7 @@ impl World<'_> {
                 known.disk.holes_are_cut();
                 known.incarnation += 1;
                 let end = End { node, incarnation: known.incarnation };
-                let status = process.core().status();
+                let status = process.node.status();
                 self.counts.relearned += u64::from(process.relearns);
                 self.counts.repaired += u64::from(process.is_repaired);
                 if process.relearns || process.is_repaired {

@@ -56,7 +56,7 @@ impl World<'_> {
     /// Whether the task applies to this node under the present primary. `None` while there is no primary.
     fn has_task(&self, node: usize, task: Task) -> Option<bool> {
         let primary = self.open().last()?.node;
-        let status = self.nodes[primary].process.as_ref()?.core().status();
+        let status = self.nodes[primary].process.as_ref()?.node.status();
         let is_excused = self.is_legacy(node) || self.nodes[node].is_stranded;
         // Legacy primaries take no forwarded requests, and hand over to nobody.
         let can_be_asked = !self.is_legacy(primary);
@@ -97,7 +97,7 @@ impl World<'_> {
                 open.all(|token| is_late && process.forwarded.contains(token))
             }
             Task::Forward => self.checker.has_acknowledged(examination.token),
-            Task::TakeOver => process.core().role() == Role::Primary && process.state.admission.is_open(),
+            Task::TakeOver => process.node.role() == Role::Primary && process.state.admission.is_open(),
         }
     }
 

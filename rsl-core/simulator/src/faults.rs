@@ -261,7 +261,7 @@ impl World<'_> {
                     .iter()
                     .all(|event| matches!(event, NodeEvent::Engine(EngineEvent::Executed { .. })))
                     && process.sockets.is_empty()
-                    && process.core().role() == Role::Primary
+                    && process.node.role() == Role::Primary
             })
         });
         if open.is_empty() {

@@ -378,7 +378,7 @@ impl World<'_> {
         // A member that lacks a state cannot reach the command, so it is left out like any member that has not failed there.
         let cannot_apply = |node: &usize| {
             let lacks_state = |process: &Process| {
-                process.state.progress.lacks_state() || process.core().status().configuration == 0
+                process.state.progress.lacks_state() || process.node.status().configuration == 0
             };
             self.course.left_out.contains(node)
                 || (self.nodes[*node].process.as_ref().is_some_and(lacks_state)

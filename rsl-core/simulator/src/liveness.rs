@@ -105,12 +105,12 @@ impl World<'_> {
         // After a restart, a legacy replica does not serve decree 0. Another legacy replica then keeps trying to fetch that decree from it
         // instead of winning an election, so the operator stops the first one for a while [HARD-369].
         let hides_decree_0 = |process: &Process| {
-            process.core().is_model() && process.core().status().log_range.min_decree_in_log == Decree(1)
+            process.node.is_legacy() && process.node.status().log_range.min_decree_in_log == Decree(1)
         };
         let has_decree_0 = !self.plan.bootstrap;
         for node in 0..self.nodes.len() {
             let behind =
-                |process: &Process| process.core().is_model() && process.state.progress.executed() < decree;
+                |process: &Process| process.node.is_legacy() && process.state.progress.executed() < decree;
             if self.nodes[node].process.as_ref().is_some_and(behind) {
                 self.counts.legacy_restarts += 1;
                 self.crash(node, Crash::Kill, Duration::from_secs(1));
@@ -193,8 +193,7 @@ impl World<'_> {
     /// Whether there is exactly one primary, that primary is ready, and all members of its configuration have executed `decree`.
     fn has_converged(&self, decree: Decree) -> bool {
         let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
-        let leads =
-            |node: &usize| process(*node).is_some_and(|process| process.core().role() == Role::Primary);
+        let leads = |node: &usize| process(*node).is_some_and(|process| process.node.role() == Role::Primary);
         let liar = self.plan.liar;
         let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
         if leading.len() > 1 {
@@ -209,18 +208,18 @@ impl World<'_> {
         if Some(lead) != liar && primary.node.unready(primary.clock.shows(self.now)).is_some() {
             return false;
         }
-        let members = primary.core().status().state_members;
+        let members = primary.node.status().state_members;
         let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
         // "A member that is joining the set waits until a different member becomes primary."
         let is_outside = |process: &Process| {
-            process.core().status().configuration == 0 || process.core().role() == Role::Inactive
+            process.node.status().configuration == 0 || process.node.role() == Role::Inactive
         };
         let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
         // With slow copies, a member could reach any decree by copying checkpoints alone. It must also follow the primary.
         let follows = |process: &Process| {
             self.plan.copy_takes.is_zero()
                 || process.must_relearn()
-                || process.core().role() != Role::Initializing
+                || process.node.role() != Role::Initializing
         };
         let has_it = |process: &Process| {
             (process.state.progress.is_readable(decree, true) && follows(process)) || is_misled(process)
@@ -239,11 +238,11 @@ impl World<'_> {
         let state = |node: &super::world::Node| match &node.process {
             None => "down".to_owned(),
             Some(process) => {
-                let status = process.core().status();
+                let status = process.node.status();
                 let wait = process.node.unready(process.clock.shows(self.now));
                 format!(
                     "{}{:?} {:?} in {} v{} accepted {} promised {} passed {} executed {} log {:?} unready {wait:?}",
-                    if process.core().is_model() { "model " } else { "" },
+                    if process.node.is_legacy() { "model " } else { "" },
                     node.standing,
                     status.role,
                     status.configuration,

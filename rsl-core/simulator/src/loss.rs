@@ -134,7 +134,7 @@ impl World<'_> {
     pub(super) fn gets_founding_list(&self, node: usize) -> bool {
         let calls = |other: &super::world::Node| {
             other.process.as_ref().is_some_and(|run| {
-                let status = run.core().status();
+                let status = run.node.status();
                 run.state.admission.is_open()
                     && run.frozen_until <= self.now
                     && status.configuration == status.state_configuration

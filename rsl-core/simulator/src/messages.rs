@@ -176,7 +176,7 @@ impl World<'_> {
     fn misreported(&mut self, end: End, message: &Message) -> Option<Message> {
         let says = self.misreport.filter(|(node, _)| *node == end.node).map(|(_, says)| says);
         let Some((says, process)) = says.zip(self.process(end)) else { return Some(message.clone()) };
-        says.apply(message, &process.core().status(), process.begins)
+        says.apply(message, &process.node.status(), process.begins)
     }
 
     /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is lost, so nothing may follow.

@@ -73,7 +73,7 @@ impl World<'_> {
         }
         let primary = self.rng.pick(&open);
         let Some(process) = self.process(primary) else { return };
-        let (status, executed) = (process.core().status(), process.state.configuration.lock().clone());
+        let (status, executed) = (process.node.status(), process.state.configuration.lock().clone());
         // Legacy members take no checkpoint for a new member by themselves [PROTO-152].
         if self.plan.models.contains(&true) && status.log_range.checkpointed_decree == Decree::ZERO {
             self.submit_special(SAVE, &[]);
@@ -272,7 +272,7 @@ impl World<'_> {
         let token = self.requests;
         self.wake_soon(primary);
         let Some(Process { node, state, last_change, .. }) = self.process(primary) else { return Ok(()) };
-        let submitted = proposal.submit(state, last_change, Cookie(token), || Some(node.core().status()));
+        let submitted = proposal.submit(state, last_change, Cookie(token), || Some(node.node.status()));
         self.trace
             .note(self.now, &[29, token], || format!("node {} takes a change: {submitted:?}", primary.node));
         if submitted.is_ok() {
@@ -332,7 +332,7 @@ impl World<'_> {
     /// Vouches for new directories that were not introduced, but only where the manual says that they wait for it. That is when no sound
     /// majority runs, and in addition a member cannot answer, the sound members are too few, or a change is undecided.
     pub(super) fn vouch_where_needed(&mut self) {
-        let has_promised = |run: &Process| run.core().promised() > Ballot::EMPTY;
+        let has_promised = |run: &Process| run.node.promised() > Ballot::EMPTY;
         let is_begun = self
             .nodes
             .iter()

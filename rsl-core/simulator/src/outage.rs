@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::disk::Crash;
 use super::plan::{Stop, node_of};
 use super::world::{Check, Conditions, Event, Phase, World};
-use rsl_core_protocol::engine::{Command, Consensus as _, Wait};
+use rsl_core_protocol::engine::{Command, Wait};
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// The duration of a fault that must outlast its outage.
@@ -230,7 +230,10 @@ impl World<'_> {
     /// Finds a member that is not broken and knows its configuration, but does not vote yet.
     fn waits_for_admission(&self) -> Option<usize> {
         let waits = |node: &usize| {
-            let wait = self.nodes[*node].process.as_ref().and_then(|run| run.core().waits_for());
+            let wait = self.nodes[*node]
+                .process
+                .as_ref()
+                .and_then(|run| run.node.engine().and_then(|engine| engine.waits_for()));
             wait.is_some_and(|wait| wait != Wait::Membership) && !self.outside.contains(node)
         };
         self.checker.history.members().into_iter().filter_map(node_of).find(waits)

@@ -12,9 +12,7 @@ use super::process::{CallbackTask, Process};
 use super::world::{Check, Event, MAX_SPINS, World};
 use rsl_core_node::files::look;
 use rsl_core_node::{Action, NodeEvent, Observation};
-use rsl_core_protocol::engine::{
-    AppendSeq, ConnectionId, Consensus, Destination, Event as EngineEvent, Report, Role,
-};
+use rsl_core_protocol::engine::{AppendSeq, ConnectionId, Destination, Event as EngineEvent, Report, Role};
 use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::Position;
 use rsl_core_protocol::wire::Message;
@@ -30,9 +28,9 @@ pub(super) enum FileTask {
 
 /// Checks that the replica still serves the log entries after its newest checkpoint [XFER-42].
 fn check_served(node: usize, process: &Process) -> Check {
-    let status = process.core().status();
+    let status = process.node.status();
     let needed = status.log_range.checkpointed_decree.min(status.executed).next();
-    if process.core().is_model() {
+    if process.node.is_legacy() {
         // The legacy library may drop too many log files [HARD-373].
         return Ok(());
     }
@@ -87,13 +85,13 @@ impl World<'_> {
         let Some(process) = self.process(end).filter(|process| process.node.takes_messages()) else {
             return Ok(());
         };
-        let (before, invitations) = (process.core().role(), invitations(&process.sockets));
+        let (before, invitations) = (process.node.role(), invitations(&process.sockets));
         let uses = self.nodes[node].disk.uses();
         let actions = self.run_node(end)?;
         if self.nodes[node].disk.uses() != uses {
             return Err(Violation::new("HARD-399", format!("the loop of node {node} waits for a file")));
         }
-        let after = self.process(end).map_or(before, |process| process.core().role());
+        let after = self.process(end).map_or(before, |process| process.node.role());
         self.check_tables(end)?;
         if !self.is_mixed_up() {
             self.check_leases()?;
@@ -163,8 +161,8 @@ impl World<'_> {
             process.state.progress.lease().is_some_and(|until| process.clock.shows(self.now) < until)
         };
         for (node, holder) in running().filter(|(_, process)| holds(process)) {
-            let passed = holder.core().passed();
-            if let Some((other, _)) = running().find(|(_, other)| other.core().passed() > passed) {
+            let passed = holder.node.passed();
+            if let Some((other, _)) = running().find(|(_, other)| other.node.passed() > passed) {
                 let text =
                     format!("node {node} has a lease at {passed}, and node {other} knows a later decree");
                 return Err(Violation::new("consistent reads", text));

@@ -10,10 +10,9 @@ use super::rng::Rng;
 use super::state_copy::StateCopy;
 use super::transfer::Transfer;
 use super::writing::Write;
-use legacy_model::Core;
 use rsl_core_node::files::Files;
-use rsl_core_node::{Batch, LastChange, NodeEvent, NodeState, ReplicaNode, SnapshotSave, SpaceCheck, Step};
-use rsl_core_protocol::engine::{Consensus, FetchId, Question, QuestionId, ReadToken, StopReason};
+use rsl_core_node::{AnyNode, Batch, LastChange, NodeEvent, NodeState, SnapshotSave, SpaceCheck, Step};
+use rsl_core_protocol::engine::{Engine, FetchId, Question, QuestionId, ReadToken, StopReason};
 use rsl_core_protocol::types::{Decree, Instant, MemberId, Node};
 use rsl_core_protocol::wire::{Announcement, Message};
 
@@ -70,7 +69,7 @@ pub(super) enum CallbackTask {
 
 /// A running replica.
 pub(super) struct Process {
-    pub(super) node: ReplicaNode<Core>,
+    pub(super) node: AnyNode,
     pub(super) state: Arc<NodeState>,
     pub(super) machine: Machine,
     pub(super) files: Arc<Files>,
@@ -153,7 +152,7 @@ impl Process {
     }
 
     pub(super) fn new(
-        node: ReplicaNode<Core>,
+        node: AnyNode,
         machine: Machine,
         files: Arc<Files>,
         log: SimLog,
@@ -204,18 +203,14 @@ impl Process {
         }
     }
 
-    pub(super) const fn core(&self) -> &Core {
-        self.node.core()
-    }
-
     /// Whether the replica knows that its directory is in doubt, so that it may not vote.
     pub(super) fn must_relearn(&self) -> bool {
-        self.core().must_relearn()
+        self.node.engine().is_some_and(Engine::must_relearn)
     }
 
     /// The last decree that the replica's log shows to be chosen. `None` if the replica is legacy or in doubt.
     pub(super) fn chosen_as_voter(&self) -> Option<Decree> {
-        let core = self.core();
-        (!core.is_model() && !core.must_relearn()).then(|| core.passed().min(core.accepted().previous()))
+        let core = self.node.engine()?;
+        (!core.must_relearn()).then(|| core.passed().min(core.accepted().previous()))
     }
 }

@@ -146,8 +146,7 @@ impl World<'_> {
         else {
             return;
         };
-        let (loaded, end) =
-            (process.machine.restored_from.get(), process.node.core().status().accepted.decree);
+        let (loaded, end) = (process.machine.restored_from.get(), process.node.status().accepted.decree);
         let wrong_until =
             if flaw == Flaw::Replays { Decree(past.0.saturating_sub(1)).max(loaded) } else { loaded };
         let is_covered = self

@@ -252,8 +252,7 @@ impl World<'_> {
         {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }
-        if known.slips.restored.is_some_and(|backup| process.core().status().accepted.decree > backup.next())
-        {
+        if known.slips.restored.is_some_and(|backup| process.node.status().accepted.decree > backup.next()) {
             return Err(Violation::new(
                 "V7-45",
                 format!("node {node} continues the old history after a restore"),

@@ -4,7 +4,6 @@
 
 use super::plan::node_of;
 use super::world::World;
-use legacy_model::Core;
 use rsl_core_protocol::engine::Wait;
 use rsl_core_protocol::types::{Decree, MemberSet};
 
@@ -35,7 +34,10 @@ impl World<'_> {
         let known = &mut self.nodes[node];
         known.has_lost_store &= known.process.as_ref().is_none_or(|run| run.state.progress.lacks_state());
         if self.checker.has_voted(node)
-            && known.process.as_ref().is_some_and(|run| run.core().return_mark().is_none())
+            && known
+                .process
+                .as_ref()
+                .is_some_and(|run| run.node.engine().and_then(|engine| engine.return_mark()).is_none())
         {
             known.standing = Standing::Sound;
         }
@@ -97,7 +99,7 @@ impl World<'_> {
     /// Whether the admission of a member may have to wait until a majority decides something: a change of members that an intact replica
     /// has accepted, or a decree whose vote only that member has held.
     pub(super) fn returns_need_a_majority(&self) -> bool {
-        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core().status().accepted);
+        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted);
         let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
         // Journal entries that do not fit their log still prove that the member once had these votes.
         let is_only_in_journal = |decree: Decree| {
@@ -106,7 +108,7 @@ impl World<'_> {
                 && intact().map(|position| position.decree).max().is_some_and(|newest| newest < decree)
         };
         let lacks_a_vote = self.nodes.iter().flat_map(|node| &node.process).any(|run| {
-            let Core::Engine(engine) = run.core() else { return false };
+            let Some(engine) = run.node.engine() else { return false };
             (run.relearns && engine.must_relearn())
                 || matches!(engine.waits_for(), Some(Wait::History { decree }) if is_only_in_journal(decree))
         });

@@ -14,10 +14,10 @@ use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::rng::Rng;
 use super::service::{Build, Store};
 use super::soundness::Standing;
-use legacy_model::Core;
+use legacy_model::LegacyModel;
 use rsl_core_node::files::{FileSettings, StoppedTimer};
 use rsl_core_node::start::{self, OtherRestore, StartError, Started};
-use rsl_core_node::{Action, NodeEvent, NodeSettings, ReplicaNode, Restoring};
+use rsl_core_node::{Action, AnyNode, NodeEvent, NodeSettings, OtherCore, Restoring};
 use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
 use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise};
 use rsl_core_protocol::types::{Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
@@ -139,12 +139,13 @@ impl Start<'_> {
             }
             Err(error) => return Err(failed(&error)),
         };
-        let (is_model, now, mut actions) = (self.is_legacy, clock.shows(self.now), Vec::new());
-        let open = |parameters, restart, seed, now| Core::open_as(is_model, parameters, restart, seed, now);
+        let now = clock.shows(self.now);
+        let mut actions = Vec::new();
+        let other_core = if self.is_legacy { OtherCore::of::<LegacyModel>() } else { None };
         let settings = self.settings(rng);
         machine.state.restored(&started, self.version);
-        let node = ReplicaNode::new(
-            open,
+        let node = AnyNode::new(
+            other_core,
             settings,
             &machine.state,
             &mut started,

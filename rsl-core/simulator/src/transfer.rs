@@ -191,7 +191,7 @@ impl World<'_> {
             return None;
         };
         let process = self.nodes[end.node].process.as_ref()?;
-        let status = process.core().status();
+        let status = process.node.status();
         let chosen = records.iter().filter_map(|record| match record {
             Record::Vote(vote) if vote.is_linked() && vote.header().configuration == status.configuration => {
                 Some(vote.chosen_before())
@@ -200,7 +200,7 @@ impl World<'_> {
         });
         let source = &self.nodes[process.last_source];
         // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
-        let served = source.process.as_ref()?.core().status().log_range;
+        let served = source.process.as_ref()?.node.status().log_range;
         let checkpoint = served.checkpointed_decree;
         // With a state on disk, a learner also tries a log that begins among its undecided votes. That log fits only if those were chosen.
         let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
@@ -222,7 +222,7 @@ impl World<'_> {
             .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == lesson.fetch));
         let Some(process) = self.process(end).filter(|_| gives_up) else { return Ok(()) };
         let (Lesson { chosen, accepted, .. }, source) = (lesson, process.last_source);
-        if process.core().status().accepted == *accepted && accepted.decree < *chosen {
+        if process.node.status().accepted == *accepted && accepted.decree < *chosen {
             let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
             return Err(Violation::new("V7-18", text));
         }
@@ -234,7 +234,7 @@ impl World<'_> {
         let Some(end) = self.end(node).filter(|_| source != node) else { return Ok(()) };
         let Some(server) = self.end(source) else { return Ok(()) };
         let links = self.links(end);
-        let range = self.process(server).map(|process| process.core().status().log_range);
+        let range = self.process(server).map(|process| process.node.status().log_range);
         let (Some(process), Some(offered)) = (self.process(end), range) else { return Ok(()) };
         let sources = process.node.checkpoint_sources(links);
         let may_ask =
@@ -443,6 +443,6 @@ fn copy(process: &mut Process, fetch: FetchId, transfer: &Transfer) -> Result<Ch
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };
-    let from = (fetch != APPLICATION_FETCH && !process.core().is_model()).then_some(transfer.from);
+    let from = (fetch != APPLICATION_FETCH && !process.node.is_legacy()).then_some(transfer.from);
     process.files.copy_from(from, (decree, size, promised), &mut &transfer.received[..])
 }

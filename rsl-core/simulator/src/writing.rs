@@ -38,7 +38,7 @@ impl World<'_> {
         {
             // The legacy library waits for its disk however long that takes. This library lets another thread continue the turns.
             process.blocked_until =
-                now + if process.core().is_model() { takes } else { takes.min(MAX_LOOP_STALL) };
+                now + if process.node.is_legacy() { takes } else { takes.min(MAX_LOOP_STALL) };
             if let Some(planned) = process.wake_at.take() {
                 self.wake(end, planned);
             }
@@ -62,7 +62,7 @@ impl World<'_> {
             // The legacy library begins the same empty log file again when a checkpoint is due by time [HARD-373].
             let before = std::mem::replace(&mut newest, *new_log)
                 .or_else(|| Some(process.files.index().files().pop()?.name));
-            new_log.take_if(|name| process.core().is_model() && Some(*name) == before);
+            new_log.take_if(|name| process.node.is_legacy() && Some(*name) == before);
             logs += u64::from(new_log.is_some());
         }
         let bytes = batches.iter().map(Batch::bytes).sum();

@@ -144,7 +144,7 @@ pub(crate) struct Fetch {
 pub(crate) struct Replica {
     pub(crate) member: u64,
     pub(crate) script: Script,
-    pub(crate) node: ReplicaNode<Engine>,
+    pub(crate) node: ReplicaNode,
     pub(crate) facts: Facts,
     pub(crate) queries: Queries,
     pub(crate) fetch: Option<Fetch>,
@@ -182,15 +182,7 @@ impl Replica {
         facts.starts(&started.recovered);
         let opened_at = if weakness == Weakness::ForgetsLeases { now - LEASE } else { now };
         let mut actions = Vec::new();
-        let node = ReplicaNode::new(
-            Engine::open,
-            settings,
-            &state,
-            &mut started,
-            &mut random,
-            opened_at,
-            &mut actions,
-        );
+        let node = ReplicaNode::new(settings, &state, &mut started, &mut random, opened_at, &mut actions);
         let mut replica = Replica {
             member,
             script: Script { start, told: Vec::new() },

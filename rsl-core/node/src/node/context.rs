@@ -2,20 +2,28 @@
 
 use std::sync::Arc;
 
-use super::NodeSettings;
 use super::readiness::{Absences, Lag};
 use super::reports::Reports;
 use super::right_to_vote::Marks;
-use crate::engine::{Event, StopReason};
+use super::{Environment, NodeSettings};
+use crate::engine::{Engine, Event};
 use crate::files::Files;
-use crate::format::Promise;
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberSet};
 
+/// The time and the environment of one turn.
+#[derive(Clone, Copy)]
+pub(crate) struct Turn<'a> {
+    pub(crate) now: Instant,
+    /// The turn also does the periodic work, which is due about once a second.
+    pub(crate) is_periodic: bool,
+    pub(crate) environment: &'a dyn Environment,
+}
+
 #[derive(Debug)]
-pub(crate) struct Context<C> {
-    pub(super) core: C,
+pub(crate) struct Context {
+    pub(super) core: Engine,
     pub(super) settings: NodeSettings,
     pub(super) state: Arc<NodeState>,
     pub(super) files: Arc<Files>,
@@ -33,16 +41,14 @@ pub(crate) struct Context<C> {
     pub(super) reports: Reports,
 }
 
-impl<C> Context<C> {
+impl Context {
     pub(super) fn new<J>(
-        core: C,
+        core: Engine,
         settings: NodeSettings,
         state: &Arc<NodeState>,
         started: &Started<J>,
         now: Instant,
-    ) -> Context<C> {
-        let own_address = settings.client_address.clone().map(|address| (settings.engine.member, address));
-        state.client_addresses.lock().extend(own_address);
+    ) -> Context {
         Context {
             core,
             state: Arc::clone(state),
@@ -50,14 +56,8 @@ impl<C> Context<C> {
             members: Arc::default(),
             events: Vec::new(),
             wants_links: false,
-            abstains_until: match settings.last_stop {
-                Some(StopReason::Relinquished) => now + settings.engine.election_delay,
-                _ => now,
-            },
-            marks: Marks::new(
-                started.recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some()),
-                settings.engine.limits,
-            ),
+            abstains_until: settings.abstains_until(now),
+            marks: Marks::new(&started.recovered, settings.engine.limits),
             absences: Absences::new(&settings.engine),
             lag: Lag::new(settings.engine.limits),
             reports: Reports::default(),

@@ -4,19 +4,21 @@
 //! 2. The application gets its decrees, and then the questions that must follow them.
 //! 3. All records of the turn are written and synced once.
 //!
-//! The other messages wait in the outbox until that write has ended. All messages wait for the [marks](super::right_to_vote::Marks).
+//! The other messages wait in the outbox until that write has ended. All messages wait for the [marks](Marks).
 
 use std::mem;
 
-use super::{Action, Observation, ReplicaNode};
+use super::dispatcher::Dispatcher;
+use super::right_to_vote::Marks;
+use super::{Action, Observation};
 use crate::batch::Batch;
-use crate::engine::{Answer, Apply, Consensus, Effect, Event, Question, Role, StopReason};
+use crate::engine::{Apply, Effect, Question, Role, Status, StopReason};
 use crate::format::Record;
-use crate::types::{Configuration, Decree, Instant, MemberId};
+use crate::types::{Decree, Instant, MemberId};
 
 /// The work of a turn that follows its messages.
 #[derive(Default)]
-struct Rest {
+pub(super) struct Rest {
     applies: Vec<Apply>,
     /// Questions for addresses and `CanBecomePrimary`, which must follow the notification of a bootstrap or a demotion.
     later: Vec<Action>,
@@ -27,25 +29,22 @@ struct Rest {
     stop: Option<StopReason>,
 }
 
-impl<C: Consensus> ReplicaNode<C> {
-    pub(super) fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let (mut rest, mut effects) = (Rest::default(), mem::take(&mut self.output.effects));
-        for effect in effects.drain(..) {
-            if let Some(effect) = self.duties.review(&mut self.cx, now, effect, actions) {
-                self.order_effect(now, effect, &mut rest, actions);
-            }
-        }
-        self.output.effects = effects;
-        actions.push(Action::Flush);
-        self.duties.before_execution(&self.cx, actions);
-        self.order_identity_mark();
-        rest.batch.marks = self.cx.marks.take_due();
+impl Dispatcher {
+    /// Adds the actions that follow the messages of a turn. The node has flushed those messages.
+    pub(super) fn order_rest(
+        &mut self,
+        now: Instant,
+        mut rest: Rest,
+        marks: &mut Marks,
+        actions: &mut Vec<Action>,
+    ) {
+        rest.batch.marks = marks.take_due();
         if let Some(through) = rest.batch.through {
-            self.appends.submitted(through, rest.first_vote, &self.cx.state.progress);
+            self.appends.submitted(through, rest.first_vote, &self.state.progress);
         }
         rest.batch.progress = self.appends.progress_for_batch(self.output.progress.take());
         if !self.output.returned.is_empty() {
-            self.batch_delay.forwards_ended(now, &self.cx.state.admission);
+            self.batch_delay.forwards_ended(now, &self.state.admission);
         }
         if !rest.applies.is_empty() {
             actions.push(Action::Apply(rest.applies));
@@ -61,10 +60,19 @@ impl<C: Consensus> ReplicaNode<C> {
         if let Some(reason) = rest.stop {
             actions.push(Action::Stop(reason));
         }
-        self.cx.marks.hold(actions);
+        marks.hold(actions);
     }
 
-    fn order_effect(&mut self, now: Instant, effect: Effect, rest: &mut Rest, actions: &mut Vec<Action>) {
+    /// Turns an effect into an action, or leaves it in `rest`. `role` and `status` are those of the core after its turn.
+    pub(super) fn order_effect(
+        &mut self,
+        now: Instant,
+        effect: Effect,
+        role: Role,
+        status: impl FnOnce() -> Status,
+        rest: &mut Rest,
+        actions: &mut Vec<Action>,
+    ) {
         match effect {
             Effect::Send { to, message, after } => {
                 if let Some((to, message)) = self.appends.outbox.submit(to, message, after) {
@@ -78,8 +86,7 @@ impl<C: Consensus> ReplicaNode<C> {
                         let (decree, owner) = (vote.decree(), vote.ballot().member);
                         rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
                         // A replica that has stepped down in this turn is not the primary, even if it still logs a vote of its own.
-                        let leads =
-                            owner != self.cx.settings.engine.member || self.cx.core.role() == Role::Primary;
+                        let leads = owner != self.own || role == Role::Primary;
                         self.hint_primary(if leads { owner } else { MemberId::EMPTY }, actions);
                     }
                     // The next configuration starts without a primary [PROTO-126].
@@ -91,7 +98,10 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             Effect::Disconnect(connection) => actions.push(Action::Disconnect(connection)),
             Effect::Peers(configuration) => {
-                self.enter(configuration, actions);
+                actions.push(Action::Peers(configuration));
+                // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
+                self.primary = None;
+                self.hint_primary(status().current_primary.unwrap_or(MemberId::EMPTY), actions);
                 rest.later.push(Action::Resolve);
             }
             Effect::PersistMembers(request) => {
@@ -99,9 +109,6 @@ impl<C: Consensus> ReplicaNode<C> {
                 rest.batch.members = Some(Box::new(request));
             }
             Effect::BootstrapEnded { token, result } => actions.push(Action::BootstrapEnded(token, result)),
-            Effect::Ask { question, ask: Question::CanBecomePrimary } if now < self.cx.abstains_until => {
-                self.cx.events.push(Event::Answered { question, answer: Answer::MayLead(None) })
-            }
             Effect::Ask { question, ask: ask @ Question::CanBecomePrimary } => {
                 rest.later.push(Action::Ask(question, ask))
             }
@@ -109,10 +116,10 @@ impl<C: Consensus> ReplicaNode<C> {
             Effect::Apply(apply) => {
                 if let Apply::Execute { vote, tokens, .. } = &apply {
                     if !tokens.is_empty() {
-                        self.batch_delay.forwards_ended(now, &self.cx.state.admission);
+                        self.batch_delay.forwards_ended(now, &self.state.admission);
                     }
-                    self.cx.state.progress.set_passed(vote.decree());
-                    self.cx.state.history.lock().add(vote);
+                    self.state.progress.set_passed(vote.decree());
+                    self.state.history.lock().add(vote);
                 }
                 rest.applies.push(apply);
             }
@@ -121,23 +128,20 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             Effect::CancelFetch(fetch) => actions.push(Action::CancelFetch(fetch)),
             Effect::CleanUp { serve_from } => {
-                self.cx.files.index().trim(serve_from);
-                let checkpoint = self.cx.files.current_checkpoint().unwrap_or_default();
-                let first = serve_from.min(checkpoint).min(self.cx.state.progress.finished());
-                self.cx.state.history.lock().trim(first, &self.cx.settings.engine.limits);
+                self.files.index().trim(serve_from);
+                let checkpoint = self.files.current_checkpoint().unwrap_or_default();
+                let first = serve_from.min(checkpoint).min(self.state.progress.finished());
+                self.state.history.lock().trim(first, &self.limits);
                 rest.clean_up = true;
             }
             // Batches are written in order, and this number is written after the records of its batch. Therefore
             // `after` needs no check.
             Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
             Effect::Voted { decree: _, took } => {
-                self.batch_delay.voted(now, took, &self.cx.state.admission);
+                self.batch_delay.voted(now, took, &self.state.admission);
                 actions.push(Action::Observe(Observation::Voted(took)));
             }
-            Effect::Report(report) => {
-                self.cx.reports.tell(now, &report);
-                actions.push(Action::Observe(Observation::Report(report)));
-            }
+            Effect::Report(report) => actions.push(Action::Observe(Observation::Report(report))),
             Effect::Stop(reason) => rest.stop = Some(reason),
         }
     }
@@ -147,7 +151,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if !self.output.returned.is_empty() {
             let writes = mem::take(&mut self.output.returned);
             let bytes = writes.iter().map(|(write, _)| write.payload.len() as u64).sum();
-            self.cx.state.admission.release(writes.len() as u64, bytes);
+            self.state.admission.release(writes.len() as u64, bytes);
             actions.push(Action::GiveBack(writes));
         }
     }
@@ -156,13 +160,5 @@ impl<C: Consensus> ReplicaNode<C> {
         if self.primary.replace(primary) != Some(primary) {
             actions.push(Action::Observe(Observation::Primary(primary)));
         }
-    }
-
-    fn enter(&mut self, configuration: Configuration, actions: &mut Vec<Action>) {
-        actions.push(Action::Peers(configuration));
-        // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
-        self.primary = None;
-        self.hint_primary(self.cx.core.status().current_primary.unwrap_or(MemberId::EMPTY), actions);
-        self.cx.wants_links = true;
     }
 }

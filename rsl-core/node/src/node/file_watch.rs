@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use super::context::Context;
-use super::duties::Turn;
+use super::context::{Context, Turn};
 use super::right_to_vote::IdentityState;
 use super::{Action, Mark};
-use crate::engine::{Consensus, Event, Role, StopReason};
+use crate::engine::{Event, Role, StopReason};
 use crate::files::Sight;
 use crate::format::FileName;
 use crate::storage::Whereabouts;
@@ -64,7 +63,7 @@ impl FileWatch {
     /// Starts a background check of the files when one is due. Only one check runs at a time.
     pub(super) fn watch(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         identity: &IdentityState,
         turn: Turn<'_>,
         actions: &mut Vec<Action>,
@@ -85,7 +84,7 @@ impl FileWatch {
     }
 
     /// Handles an operator's `rsl vouch`. The mark for it is removed as soon as the directory is sound.
-    pub(super) fn take_vouch(cx: &mut Context<impl Consensus>) {
+    pub(super) fn take_vouch(cx: &mut Context) {
         if !std::mem::replace(&mut cx.marks.is_vouched, true) && cx.core.must_relearn() {
             tracing::warn!(
                 "an operator has vouched for this directory: it votes although it may lack something"
@@ -98,7 +97,7 @@ impl FileWatch {
     /// Handles the result of a check of the files. Returns whether the small files have to be written again.
     pub(super) fn take_sight(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         sight: Option<Box<Sight>>,
         actions: &mut Vec<Action>,
@@ -140,7 +139,7 @@ impl FileWatch {
 
     /// Replaces a lost checkpoint or older log only once in a run, because the service itself may be moving those files away. The newest
     /// log is always replaced. Returns whether a repair begins.
-    fn repair_files(&mut self, cx: &mut Context<impl Consensus>, lost: Vec<FileName>) -> bool {
+    fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
         // The newest log may begin below its name [V7-21]. A start needs a checkpoint that reaches the name.
         let newest = cx.files.index().files().last().map(|log| log.name);

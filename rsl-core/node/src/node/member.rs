@@ -7,22 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::context::Context;
-use super::duties::{Duties, Trouble, Turn};
+use super::context::{Context, Turn};
 use super::file_watch::FileWatch;
 use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
+use super::readiness::Trouble;
 use super::right_to_vote::{IdentityState, Refusals, Summaries};
 use super::service::Service;
 use super::wishes::Wishes;
-use super::{Action, NodeEvent, Order, ServiceStatus, Wish, readiness};
+use super::{Action, NodeEvent, Order, ServiceStatus, readiness};
 use crate::engine::{
-    Answer, Apply, ConnectionId, Consensus, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome,
-    StopReason,
+    Answer, Apply, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome, StopReason,
 };
 use crate::files::Schedule;
 use crate::format::{DirectoryRecord, Repair, Subject};
 use crate::start::Started;
-use crate::types::{Configuration, Decree, DirectoryId, Instant, MemberId};
+use crate::types::{Configuration, Decree, Instant};
 use crate::wire::Message;
 use crate::wire::admin::{Findings, Wanted};
 
@@ -61,7 +60,7 @@ macro_rules! peers {
 impl Member {
     pub(super) fn new<J>(
         record: DirectoryRecord,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         started: &Started<J>,
         random: &mut dyn FnMut() -> u64,
         now: Instant,
@@ -102,12 +101,7 @@ impl Member {
     }
 
     /// Tells the engine what holds for the whole turn, before its other events.
-    fn add_conditions(
-        &mut self,
-        cx: &mut Context<impl Consensus>,
-        turn: Turn<'_>,
-        actions: &mut Vec<Action>,
-    ) {
+    fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let (Turn { now, environment, .. }, identity) = (turn, &mut self.identity);
         if cx.marks.is_vouched {
             identity.vouch(now, &cx.core, actions);
@@ -135,7 +129,7 @@ impl Member {
         }
     }
 
-    fn watch_wishes<C: Consensus>(&mut self, cx: &mut Context<C>, turn: Turn<'_>, actions: &mut Vec<Action>) {
+    fn watch_wishes(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         if turn.is_periodic || self.wishes.deadline().is_some_and(|at| at <= turn.now) {
             let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
             let had_need = self.wishes.needs_checkpoint();
@@ -147,7 +141,7 @@ impl Member {
     /// Tells all parts that the engine has entered this configuration.
     fn enter(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         configuration: &Configuration,
         actions: &mut Vec<Action>,
@@ -160,12 +154,13 @@ impl Member {
         self.service.note_news();
         self.links.enter(configuration, cx.settings.engine.member);
         self.links.agree_on_limit(cx, now);
+        cx.wants_links = true;
     }
 
     /// Completes a request for votes or a checkpoint, so that the source can check set and history, and resume an earlier copy.
     fn prepare_fetch(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         from: &mut SocketAddrV4,
         request: &mut Message,
         kind: &mut FetchKind,
@@ -192,7 +187,7 @@ impl Member {
     }
 
     /// Answers whether this replica may become primary. `None` if the application has to decide.
-    fn own_answer(&self, cx: &Context<impl Consensus>, now: Instant) -> Option<Answer> {
+    fn own_answer(&self, cx: &Context, now: Instant) -> Option<Answer> {
         // A replica that has lost its identity would give the set a new one, and has also lost its recorded list of members [V7-45].
         let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
         if is_adrift || now < cx.abstains_until || self.identity.has_other_list_for(cx.core.reached().1) {
@@ -201,10 +196,15 @@ impl Member {
         let cookie = || self.service.agreed_skip(cx).map(|_| Bytes::new());
         cx.state.progress.lacks_state().then(|| Answer::MayLead(cookie()))
     }
-}
 
-impl<C: Consensus> Duties<C> for Member {
-    fn take(&mut self, cx: &mut Context<C>, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
+    /// Takes an event other than the end of a write.
+    pub(super) fn take(
+        &mut self,
+        cx: &mut Context,
+        now: Instant,
+        event: NodeEvent,
+        actions: &mut Vec<Action>,
+    ) {
         match event {
             NodeEvent::Packet(from, message, announcement) => {
                 self.receive(cx, now, from, message, announcement.as_deref(), actions)
@@ -212,7 +212,9 @@ impl<C: Consensus> Duties<C> for Member {
             NodeEvent::Engine(event) => {
                 if let Event::Traffic(member) = event {
                     self.links.note_traffic(now, member);
-                } else if super::turn::checkpoint_in(&event).is_some_and(|decree| decree > cx.core.passed()) {
+                } else if super::dispatcher::checkpoint_in(&event)
+                    .is_some_and(|decree| decree > cx.core.passed())
+                {
                     // The copied checkpoint may contain a change of the members that this replica never executes.
                     self.summaries.differences.enter(&cx.members);
                 }
@@ -236,11 +238,8 @@ impl<C: Consensus> Duties<C> for Member {
         }
     }
 
-    fn note_held(&mut self, decree: Decree) {
-        self.summaries.held = decree;
-    }
-
-    fn deadline(&self, cx: &Context<C>, is_idle: bool) -> Option<Instant> {
+    /// The latest time for the next turn. `is_idle`: the engine has no timer.
+    pub(super) fn deadline(&self, cx: &Context, is_idle: bool) -> Option<Instant> {
         // An idle engine has no timer. Without this deadline, the member would never notice a hung application or deleted files.
         let periodic = is_idle.then(|| cx.absences.check_at());
         [periodic, self.links.deadline(), self.identity.deadline(&cx.core), self.wishes.deadline()]
@@ -249,14 +248,16 @@ impl<C: Consensus> Duties<C> for Member {
             .min()
     }
 
-    fn begin_turn(&mut self, cx: &mut Context<C>, turn: Turn<'_>, actions: &mut Vec<Action>) {
+    /// The first steps of a turn. They add events for the engine.
+    pub(super) fn begin_turn(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         self.restart = self.service.watch(cx, peers!(self), turn, actions);
         self.add_conditions(cx, turn, actions);
         self.links.watch(cx, turn, actions);
         self.watch_wishes(cx, turn, actions);
     }
 
-    fn before_engine(&mut self, cx: &Context<C>) {
+    /// Inspects the events just before a full run of the engine.
+    pub(super) fn before_engine(&mut self, cx: &Context) {
         for event in &cx.events {
             match event {
                 Event::Links(links) => self.identity.machine.locate(links),
@@ -266,12 +267,8 @@ impl<C: Consensus> Duties<C> for Member {
         }
     }
 
-    /// An application that waits for a skip cannot be asked: it has no state, and its thread is busy looking for a copy.
-    fn accepts_messages(&self) -> bool {
-        self.service.counts_without_state()
-    }
-
-    fn shown_role(&self, cx: &Context<C>) -> Role {
+    /// The role as other threads see it.
+    pub(super) fn shown_role(&self, cx: &Context) -> Role {
         let progress = &cx.state.progress;
         match cx.core.role() {
             // The application is not notified of a term whose only purpose is to commit a skip [V7-52].
@@ -282,13 +279,10 @@ impl<C: Consensus> Duties<C> for Member {
         }
     }
 
-    fn after_engine(&mut self, cx: &Context<C>, is_periodic: bool, actions: &mut Vec<Action>) {
-        self.identity.follow(&cx.core, is_periodic, actions);
-    }
-
-    fn end_turn(
+    /// The last steps before the effects. `is_logged`: every record is durable. Returns the reason if the replica has to restart.
+    pub(super) fn end_turn(
         &mut self,
-        cx: &mut Context<C>,
+        cx: &mut Context,
         turn: Turn<'_>,
         is_logged: bool,
         actions: &mut Vec<Action>,
@@ -315,9 +309,10 @@ impl<C: Consensus> Duties<C> for Member {
         self.restart.take()
     }
 
-    fn review(
+    /// Inspects an effect before it becomes an action, and may change or drop it.
+    pub(super) fn review(
         &mut self,
-        cx: &mut Context<C>,
+        cx: &mut Context,
         now: Instant,
         mut effect: Effect,
         actions: &mut Vec<Action>,
@@ -352,24 +347,13 @@ impl<C: Consensus> Duties<C> for Member {
                 }
             }
             Effect::Fetch { from, request, kind, .. } => self.prepare_fetch(cx, from, request, kind),
+            Effect::Report(report) => cx.reports.tell(now, report),
             _ => {}
         }
         Some(effect)
     }
 
-    fn before_execution(&mut self, cx: &Context<C>, actions: &mut Vec<Action>) {
-        self.service.hold_execution(cx, actions);
-    }
-
-    fn take_identity_mark(&mut self) -> bool {
-        mem::take(&mut self.identity.is_urgent)
-    }
-
-    fn answers_while_paused(&self) -> bool {
-        false
-    }
-
-    fn trouble(&self, cx: &Context<C>) -> Trouble {
+    pub(super) fn trouble(&self, cx: &Context) -> Trouble {
         let verdict = || Some(self.service.verdict_finding(cx)?.to_string());
         let difference = self.summaries.difference().or_else(verdict);
         Trouble {
@@ -385,23 +369,8 @@ impl<C: Consensus> Duties<C> for Member {
         }
     }
 
-    fn features_of(&self, member: MemberId) -> Option<u64> {
-        self.identity.features_of(member)
-    }
-
-    fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
-        self.identity.machine.directory_of(member)
-    }
-
-    fn known_connections(&self) -> Vec<ConnectionId> {
-        self.identity.machine.connections().collect()
-    }
-
-    fn is_source(&self, member: MemberId) -> bool {
-        self.identity.machine.is_known(member)
-    }
-
-    fn state_sources(&mut self, cx: &Context<C>, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    /// Narrows the peers that may be asked for a state on disk. Returns the learn ports of further sources.
+    pub(super) fn state_sources(&mut self, cx: &Context, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
         // An earlier release gives its state to anybody, and another set may have taken over the address of a silent member.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         links.retain(|link| self.service.can_load_state_of(cx, link.member));
@@ -414,27 +383,19 @@ impl<C: Consensus> Duties<C> for Member {
         self.inviters.take().collect()
     }
 
-    fn add_findings(&self, cx: &Context<C>, now: Instant, findings: &mut Findings) {
+    pub(super) fn add_findings(&self, cx: &Context, now: Instant, findings: &mut Findings) {
         self.service.add_findings(cx, peers!(self), now, findings);
     }
 
-    fn service_status(&self, cx: &Context<C>, now: Instant) -> Option<ServiceStatus> {
+    pub(super) fn service_status(&self, cx: &Context, now: Instant) -> Option<ServiceStatus> {
         self.service.status(cx, peers!(self), now)
     }
 
-    fn take_order(&mut self, cx: &mut Context<C>, now: Instant, order: Order) -> Result<(), String> {
+    pub(super) fn take_order(&mut self, cx: &mut Context, now: Instant, order: Order) -> Result<(), String> {
         self.service.take_order(cx, peers!(self), now, order)
     }
 
-    fn take_wish(&mut self, now: Instant, wish: Wish) {
-        self.wishes.add(now, wish);
-    }
-
-    fn has_open_wishes(&self) -> bool {
-        self.wishes.are_open()
-    }
-
-    fn wanted(&self, cx: &Context<C>, now: Instant) -> Wanted {
+    pub(super) fn wanted(&self, cx: &Context, now: Instant) -> Wanted {
         self.wishes.wanted(cx, peers!(self), now)
     }
 }

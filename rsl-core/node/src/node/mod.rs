@@ -3,11 +3,11 @@
 //! | file or folder | duty |
 //! |---|---|
 //! | `turn.rs` | takes events, runs the engine, and says when the next turn is due |
-//! | `effects.rs` | turns the effects of the engine into actions, in a safe order |
+//! | `dispatcher.rs`, `effects.rs` | passes requests and finished writes to the engine, and turns its effects into actions in a safe order |
 //! | `queries.rs` | answers the questions of other threads |
 //! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
-//! | `duties.rs`, `member.rs` | calls the parts below, which a legacy replica lacks |
+//! | `member.rs` | calls the parts below in their order |
 //! | `right_to_vote/` | the identity and the marks of this directory, and the check of every sender's set, address, history and directory |
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
@@ -15,12 +15,16 @@
 //! | `wishes/` | the steps to the members that an operator wants |
 //!
 //! Each part owns its state. Its methods take the shared `Context`, and name the other parts that they read.
+//!
+//! The model of the legacy library has a small node of its own in `legacy.rs`. A driver holds either node as an [`AnyNode`].
 
+mod any;
 mod context;
-mod duties;
+mod dispatcher;
 mod effects;
 mod file_watch;
 mod interface;
+mod legacy;
 mod log;
 mod member;
 mod peers;
@@ -38,19 +42,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use self::any::AnyNode;
 use self::context::Context;
-use self::duties::{Duties, LegacyDuties};
+use self::dispatcher::Dispatcher;
 pub use self::interface::{Action, Environment, NodeEvent, Observation};
-use self::log::{Appends, BatchDelay};
+pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::Mark;
 pub use self::service::{Order, ServiceStatus};
 pub use self::wishes::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_same_place, named_by};
-use crate::engine::{Command, Consensus, Event, Output, Parameters, Restart, StopReason};
+use crate::engine::{Command, Engine, Event, Parameters, Restart, StopReason};
 use crate::shared::NodeState;
 use crate::start::Started;
-use crate::types::{Decree, Instant, MemberId};
+use crate::types::Instant;
 
 /// The settings of a node. The fields have the names of the service's settings.
 #[derive(Clone, Debug)]
@@ -88,70 +93,78 @@ impl From<Parameters> for NodeSettings {
     }
 }
 
-/// One run of a replica around a consensus core `C`. Services always use the engine as the core.
+impl NodeSettings {
+    /// Until when a replica that starts `now` leaves elections to the other members [HARD-321].
+    fn abstains_until(&self, now: Instant) -> Instant {
+        match self.last_stop {
+            Some(StopReason::Relinquished) => now + self.engine.election_delay,
+            _ => now,
+        }
+    }
+}
+
+/// One run of a replica around the engine.
 ///
 /// A driver passes events to [`handle`](Self::handle), runs a [`turn`](Self::turn) when something has arrived or the
 /// [`deadline`](Self::deadline) is reached, and performs the [actions](Action) of both.
 #[derive(Debug)]
-pub struct ReplicaNode<C> {
-    cx: Context<C>,
-    duties: Box<dyn Duties<C>>,
-    appends: Appends,
-    batch_delay: BatchDelay,
-    /// The first decree that the logs serve, as last reported to the engine.
-    serves_from: Option<Decree>,
+pub struct ReplicaNode {
+    cx: Context,
+    member: Member,
+    dispatcher: Dispatcher,
     /// Since when bookkeeping events have waited for a turn.
     waiting_since: Option<Instant>,
     /// The deadline of the engine. It changes only in the engine's turns.
     core_due_at: Option<Instant>,
-    /// Buffers that are empty between turns, and are kept to reuse their memory.
+    /// Empty between turns, and kept to reuse its memory.
     arrived: Vec<NodeEvent>,
-    output: Output,
-    /// The primary, as last reported to the driver. `None` before the first report.
-    primary: Option<MemberId>,
-    /// The first member set is being written. Until it is durable, the engine would refuse votes, and the replica would then have to copy a
-    /// checkpoint. So messages wait in their sockets.
-    is_persisting: bool,
 }
 
-impl<C: Consensus> ReplicaNode<C> {
-    /// Makes the node from what a start has found, after [`NodeState::restored`]. `open` is [`Consensus::open`].
+impl ReplicaNode {
+    /// Makes the node from what a start has found, after [`NodeState::restored`].
+    ///
+    /// # Panics
+    /// If the start has not opened the identity file.
     pub fn new<J>(
-        open: impl FnOnce(Parameters, Restart, u64, Instant) -> C,
         mut settings: NodeSettings,
         state: &Arc<NodeState>,
         started: &mut Started<J>,
         random: &mut dyn FnMut() -> u64,
         now: Instant,
         actions: &mut Vec<Action>,
-    ) -> ReplicaNode<C> {
-        let mut restart = Restart::from(started.recovered.clone());
-        (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
-        restart.lacks_state = state.progress.lacks_state();
-        settings.engine.stores_state = state.stored.is_on();
-        state.service.applied.lock().trail.set_limits(settings.engine.limits);
-        let core = open(settings.engine.clone(), restart, random(), now);
+    ) -> ReplicaNode {
+        let restart = prepare(&mut settings, state, started);
+        let core = Engine::open(settings.engine.clone(), restart, random(), now);
         let mut cx = Context::new(core, settings, state, started, now);
-        // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
-        cx.events.extend(started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false))));
-        let duties: Box<dyn Duties<C>> = match started.identity.take() {
-            Some(record) => Box::new(Member::new(record, &mut cx, started, random, now, actions)),
-            None => Box::new(LegacyDuties),
-        };
+        cx.events.extend(first_event(started));
+        let record = started.identity.take().expect("a start for the engine opens the identity file");
+        let member = Member::new(record, &mut cx, started, random, now, actions);
         let mut node = ReplicaNode {
             core_due_at: cx.core.deadline(),
-            appends: Appends::new(cx.settings.engine.limits),
+            dispatcher: Dispatcher::new(&cx.settings.engine, state, &started.files),
             cx,
-            duties,
-            batch_delay: BatchDelay::default(),
-            serves_from: None,
+            member,
             waiting_since: None,
             arrived: Vec::new(),
-            output: Output::default(),
-            primary: None,
-            is_persisting: false,
         };
         node.hold(actions);
         node
     }
+}
+
+/// Completes the settings and the shared state from each other, and returns what the consensus core starts from.
+fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Started<J>) -> Restart {
+    let mut restart = Restart::from(started.recovered.clone());
+    (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
+    restart.lacks_state = state.progress.lacks_state();
+    settings.engine.stores_state = state.stored.is_on();
+    state.service.applied.lock().trail.set_limits(settings.engine.limits);
+    let own_address = settings.client_address.clone().map(|address| (settings.engine.member, address));
+    state.client_addresses.lock().extend(own_address);
+    restart
+}
+
+/// If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
+fn first_event<J>(started: &Started<J>) -> Option<Event> {
+    started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)))
 }

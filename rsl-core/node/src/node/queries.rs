@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, is_same_place, readiness};
 use crate::changes::{Change, ChangeRefused};
-use crate::engine::{Absence, ConnectionId, Consensus, Event, PeerLink, Probe};
-use crate::shared::Refused;
-use crate::types::{Instant, MemberId, MemberSet, Node};
+use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Status};
+use crate::shared::{NodeState, Refused};
+use crate::types::{Instant, MemberId, MemberSet, Node, ProtocolVersion};
 use crate::wire::admin::{Edit, Findings, Wanted};
 use crate::wire::{Message, Standing};
 
-impl<C: Consensus> ReplicaNode<C> {
+impl ReplicaNode {
     /// The engine, for its status.
-    pub const fn core(&self) -> &C {
+    pub const fn core(&self) -> &Engine {
         &self.cx.core
     }
 
     /// Whether records are on their way to the disk.
     pub fn is_writing(&self) -> bool {
-        self.appends.are_pending() || self.cx.marks.are_unwritten()
+        self.dispatcher.appends.are_pending() || self.cx.marks.are_unwritten()
     }
 
     /// Whether answers may be waiting for a small file to be written.
@@ -29,32 +29,32 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// For the simulator: the connections of which the node remembers something.
     pub fn known_connections(&self) -> Vec<ConnectionId> {
-        self.duties.known_connections()
+        self.member.identity.machine.connections().collect()
     }
 
     /// Whether a turn would read the sockets.
     pub const fn takes_messages(&self) -> bool {
-        !self.is_persisting
+        !self.dispatcher.is_persisting
     }
 
     /// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
     pub fn unready(&self, now: Instant) -> Option<String> {
-        readiness::unready(&self.cx, self.duties.trouble(&self.cx), now)
+        readiness::unready(&self.cx, self.member.trouble(&self.cx), now)
     }
 
     /// The known difference between this replica and other members, unless a majority agrees with this replica [V7-47].
     pub fn difference(&self) -> Option<String> {
-        self.duties.trouble(&self.cx).difference
+        self.member.trouble(&self.cx).difference
     }
 
     /// Whether this replica has executed other requests than another member, and no majority agrees with this replica.
     pub fn has_other_history(&self) -> bool {
-        self.duties.trouble(&self.cx).has_other_history
+        self.member.trouble(&self.cx).has_other_history
     }
 
     /// Whether files are missing that a restart needs.
     pub fn has_lost_files(&self) -> bool {
-        self.duties.trouble(&self.cx).has_lost_files
+        self.member.trouble(&self.cx).has_lost_files
     }
 
     /// For how long the oldest chosen decree has waited for the end of its execution.
@@ -71,13 +71,13 @@ impl<C: Consensus> ReplicaNode<C> {
     pub fn findings(&self, now: Instant) -> Findings {
         let mut findings = Findings::default();
         findings.requests = self.cx.state.history.lock().sample();
-        self.duties.add_findings(&self.cx, now, &mut findings);
+        self.member.add_findings(&self.cx, now, &mut findings);
         findings
     }
 
     /// `None` unless the application is a `Replicated`.
     pub fn service_status(&self, now: Instant) -> Option<ServiceStatus> {
-        self.duties.service_status(&self.cx, now)
+        self.member.service_status(&self.cx, now)
     }
 
     /// Carries out or begins an operator's order.
@@ -85,7 +85,7 @@ impl<C: Consensus> ReplicaNode<C> {
     /// # Errors
     /// When the order is refused, with the reason.
     pub fn obey(&mut self, now: Instant, order: Order) -> Result<(), String> {
-        self.duties.take_order(&mut self.cx, now, order)
+        self.member.take_order(&mut self.cx, now, order)
     }
 
     /// The first step of a wish: the members that have to answer at the addresses that the edit gives them.
@@ -93,94 +93,48 @@ impl<C: Consensus> ReplicaNode<C> {
     /// # Errors
     /// When the edit cannot be right in any set.
     pub fn questions_for(&self, now: Instant, edit: &Edit, is_forced: bool) -> Result<Change, ChangeRefused> {
-        let (Wanted { configuration, members, wanted, .. }, version) =
-            (self.wanted(now), self.cx.core.version());
-        let has = |node: &Node| wanted.iter().chain([&members]).any(|list| list.contains(node.id));
-        let mut nodes = match edit {
-            Edit::Set(nodes) => nodes.clone(),
-            // The judge says what is wrong with an edit that names the wrong member.
-            Edit::Add(node) if !members.contains(node.id) => vec![node.clone()],
-            Edit::Move(node) if has(node) => vec![node.clone()],
-            _ => Vec::new(),
-        };
-        if !version.has_configuration() {
-            return Err(Refused::InvalidParameter.into());
-        } else if !nodes.is_empty() {
-            check_list(&nodes).map_err(ChangeRefused::Edit)?;
-            MemberSet { nodes: nodes.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
-                .verify(version)?;
-        }
-        nodes.retain(|node| {
-            !wanted
-                .iter()
-                .chain([&members])
-                .filter_map(|list| list.get(node.id))
-                .any(|known| is_same_place(known, node))
-        });
-        Ok(Change::for_wish(configuration, members.into(), nodes, is_forced))
+        questions_for(self.wanted(now), self.cx.core.version(), edit, is_forced)
     }
 
     /// Accepts an operator's request for other members, after the review of its [questions](Self::questions_for).
     pub fn wish(&mut self, now: Instant, wish: Wish) {
-        self.duties.take_wish(now, wish);
+        self.member.wishes.add(now, wish);
     }
 
     /// Whether any caller waits at this member for a wish.
     pub fn has_open_wishes(&self) -> bool {
-        self.duties.has_open_wishes()
+        self.member.wishes.are_open()
     }
 
     /// The present members, and the recorded wish with what it waits for.
     pub fn wanted(&self, now: Instant) -> Wanted {
-        self.duties.wanted(&self.cx, now)
+        self.member.wanted(&self.cx, now)
     }
 
     /// The learn ports to ask for a state on disk in the next round.
     pub fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        let further = self.duties.state_sources(&self.cx, &mut links);
+        let further = self.member.state_sources(&self.cx, &mut links);
         let peers = self.learn_ports(links);
         peers.iter().copied().chain(further.into_iter().filter(|port| !peers.contains(port))).collect()
     }
 
-    /// The learn ports of the peers of this set with a known address. The primary comes last, because it is the busiest.
+    /// The learn ports of the peers that belong to this set.
     fn learn_ports(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        links.retain(|link| !link.ip.is_unspecified() && self.duties.is_source(link.member));
-        let primary = self.cx.core.promised().member;
-        links.sort_by_key(|link| link.member == primary);
-        links.iter().map(|link| SocketAddrV4::new(link.ip, link.learn_port)).collect()
+        links.retain(|link| self.member.identity.machine.is_known(link.member));
+        learn_ports(links, self.cx.core.promised().member)
     }
 
     /// The peers from which the application can have a checkpoint copied.
     pub fn checkpoint_sources(&self, links: Vec<PeerLink>) -> Sources {
-        let status = self.cx.core.status();
-        Sources {
-            // The checkpoint of another member's state on disk points to that member's disk.
-            peers: if self.cx.state.stored.is_on() { Vec::new() } else { self.learn_ports(links) },
-            own: self.cx.settings.engine.member,
-            version: status.version,
-            promised: status.promised,
-            at_least: status.log_range.checkpointed_decree,
-            fingerprint: self.cx.state.fingerprint(),
-        }
+        let peers = self.learn_ports(links);
+        checkpoint_sources(&self.cx.state, self.cx.settings.engine.member, &self.cx.core.status(), peers)
     }
 
     /// Passes the answers of the proposed members to the engine. Returns the members that would not participate.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
-        let own = *self.cx.state.set_identity.lock();
-        let features = |node: &Node| Some((node.id, self.duties.features_of(node.id)?));
+        let features = |node: &Node| Some((node.id, self.member.identity.features_of(node.id)?));
         *self.cx.state.features.lock() = members.nodes.iter().filter_map(features).collect();
-        for (member, probe) in probes {
-            match probe {
-                // A member of another set may have taken the address.
-                Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {}
-                Some((answer, _)) if answer.header.member == *member => {
-                    self.cx.events.push(Event::Newcomer(Box::new(*answer)))
-                }
-                _ => {
-                    tracing::warn!(%member, "a member of the new set does not answer: if its directory is new, it votes only when a majority serves without it, or all other members have answered it")
-                }
-            }
-        }
+        add_newcomers(&self.cx.state, probes, &mut self.cx.events);
         let mut absent = self.cx.core.absent_from(members, probes);
         for (member, why) in
             probes.iter().filter_map(|probe| Some((probe.0, self.impostor(members.get(probe.0)?, probe)?)))
@@ -197,7 +151,7 @@ impl<C: Consensus> ReplicaNode<C> {
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let (known, own) = (self.cx.members.get(*member)?, *self.cx.state.set_identity.lock());
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
-        let has_its_directory = match (word, self.duties.directory_of(*member)) {
+        let has_its_directory = match (word, self.member.identity.machine.directory_of(*member)) {
             (Some(word), Some(directory)) => word.directory == directory,
             _ => {
                 status.header.configuration > 0
@@ -216,5 +170,79 @@ impl<C: Consensus> ReplicaNode<C> {
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         self.cx.core.introductions().filter(|_| !has_answers)
+    }
+}
+
+/// The members that have to answer before this edit of the `lists`.
+pub(super) fn questions_for(
+    lists: Wanted,
+    version: ProtocolVersion,
+    edit: &Edit,
+    is_forced: bool,
+) -> Result<Change, ChangeRefused> {
+    let Wanted { configuration, members, wanted, .. } = lists;
+    let has = |node: &Node| wanted.iter().chain([&members]).any(|list| list.contains(node.id));
+    let mut nodes = match edit {
+        Edit::Set(nodes) => nodes.clone(),
+        // The judge says what is wrong with an edit that names the wrong member.
+        Edit::Add(node) if !members.contains(node.id) => vec![node.clone()],
+        Edit::Move(node) if has(node) => vec![node.clone()],
+        _ => Vec::new(),
+    };
+    if !version.has_configuration() {
+        return Err(Refused::InvalidParameter.into());
+    } else if !nodes.is_empty() {
+        check_list(&nodes).map_err(ChangeRefused::Edit)?;
+        MemberSet { nodes: nodes.iter().map(|node| node.voting(true)).collect(), ..MemberSet::default() }
+            .verify(version)?;
+    }
+    nodes.retain(|node| {
+        !wanted
+            .iter()
+            .chain([&members])
+            .filter_map(|list| list.get(node.id))
+            .any(|known| is_same_place(known, node))
+    });
+    Ok(Change::for_wish(configuration, members.into(), nodes, is_forced))
+}
+
+/// The learn ports of the peers with a known address. The primary comes last, because it is the busiest.
+pub(super) fn learn_ports(mut links: Vec<PeerLink>, primary: MemberId) -> Vec<SocketAddrV4> {
+    links.retain(|link| !link.ip.is_unspecified());
+    links.sort_by_key(|link| link.member == primary);
+    links.iter().map(|link| SocketAddrV4::new(link.ip, link.learn_port)).collect()
+}
+
+pub(super) fn checkpoint_sources(
+    state: &NodeState,
+    own: MemberId,
+    status: &Status,
+    peers: Vec<SocketAddrV4>,
+) -> Sources {
+    Sources {
+        // The checkpoint of another member's state on disk points to that member's disk.
+        peers: if state.stored.is_on() { Vec::new() } else { peers },
+        own,
+        version: status.version,
+        promised: status.promised,
+        at_least: status.log_range.checkpointed_decree,
+        fingerprint: state.fingerprint(),
+    }
+}
+
+/// Turns the answers of the proposed members into events.
+pub(super) fn add_newcomers(state: &NodeState, probes: &[Probe], events: &mut Vec<Event>) {
+    let own = *state.set_identity.lock();
+    for (member, probe) in probes {
+        match probe {
+            // A member of another set may have taken the address.
+            Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {}
+            Some((answer, _)) if answer.header.member == *member => {
+                events.push(Event::Newcomer(Box::new(*answer)))
+            }
+            _ => {
+                tracing::warn!(%member, "a member of the new set does not answer: if its directory is new, it votes only when a majority serves without it, or all other members have answered it")
+            }
+        }
     }
 }

@@ -3,30 +3,17 @@
 use std::mem;
 use std::time::Duration;
 
-use super::duties::Turn;
-use super::{Action, Environment, Mark, NodeEvent, Observation, ReplicaNode, readiness};
-use crate::batch::Written;
-use crate::engine::{
-    Answer, CheckpointInfo, Command, Concern, Consensus, Direction, Effect, Event, FetchOutcome, Question,
-    Role, SaveOutcome, StopReason,
-};
-use crate::shared::Taken;
-use crate::types::{Decree, Instant, MemberId};
+use super::context::Turn;
+use super::dispatcher::{CoreState, last_events, log_failed, needs_links};
+use super::effects::Rest;
+use super::{Action, Environment, Mark, NodeEvent, ReplicaNode, readiness};
+use crate::engine::{Concern, Effect, Event, StopReason};
+use crate::types::Instant;
 
 /// The longest time that a [bookkeeping](Concern::Bookkeeping) event waits for a turn.
 const BOOKKEEPING_DELAY: Duration = Duration::from_millis(5);
 
-/// The decree of the new checkpoint that this event reports.
-pub(super) const fn checkpoint_in(event: &Event) -> Option<Decree> {
-    match event {
-        Event::Saved(SaveOutcome::Done { decree, .. })
-        | Event::Command(Command::InstallCheckpoint(CheckpointInfo { decree, .. }))
-        | Event::FetchEnded { outcome: FetchOutcome::CheckpointCopied { decree, .. }, .. } => Some(*decree),
-        _ => None,
-    }
-}
-
-impl<C: Consensus> ReplicaNode<C> {
+impl ReplicaNode {
     /// Takes an event. The engine sees it in the next turn.
     pub fn handle(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
         self.take(now, event, actions);
@@ -34,8 +21,8 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Has the identity file written first, if the next messages and records depend on its contents.
-    pub(super) fn order_identity_mark(&mut self) {
-        if self.duties.take_identity_mark() {
+    fn order_identity_mark(&mut self) {
+        if mem::take(&mut self.member.identity.is_urgent) {
             self.cx.marks.order(Mark::Identity);
         }
     }
@@ -47,56 +34,31 @@ impl<C: Consensus> ReplicaNode<C> {
 
     fn take(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
         match event {
-            NodeEvent::Written(Ok(written)) => return self.written(now, written, actions),
-            NodeEvent::Written(Err(error)) => {
-                tracing::error!(%error, see = "docs/RECOVERY.md#a-disk-is-full", "the log cannot be written: the replica stops");
-                return actions.push(Action::Stop(StopReason::LogFailed(error.to_string())));
+            NodeEvent::Written(Ok(written)) => {
+                if let Some(held) = written.held {
+                    self.member.summaries.held = held;
+                }
+                if self.dispatcher.written(written, &mut self.cx.marks, &mut self.cx.events, actions) {
+                    self.waiting_since.get_or_insert(now);
+                }
             }
-            NodeEvent::Resolved(..)
-            | NodeEvent::Engine(Event::Closed(_) | Event::HandOver(_) | Event::Traffic(_)) => {
-                self.cx.wants_links = true
+            NodeEvent::Written(Err(error)) => actions.push(log_failed(&error)),
+            event => {
+                self.cx.wants_links |= needs_links(&event);
+                self.dispatcher.note_checkpoint(&event);
+                self.member.take(&mut self.cx, now, event, actions);
             }
-            // Other replicas may copy the new checkpoint from here on [XFER-27].
-            NodeEvent::Engine(ref event) if let Some(decree) = checkpoint_in(event) => {
-                self.cx.files.set_checkpoint(decree)
-            }
-            _ => {}
         }
-        self.duties.take(&mut self.cx, now, event, actions);
-    }
-
-    /// Releases the messages that have waited for these batches.
-    fn written(&mut self, now: Instant, written: Written, actions: &mut Vec<Action>) {
-        if let Some((request, written)) = written.members {
-            self.is_persisting = false;
-            if written {
-                self.cx.files.set_checkpoint(request.at);
-                *self.cx.state.configuration.lock() = request.configuration.clone();
-            }
-            self.cx.events.push(Event::MembersPersisted { members: request.configuration.members, written });
-        }
-        self.cx.marks.written(written.marks);
-        written.held.into_iter().for_each(|held| self.duties.note_held(held));
-        let Some(through) = written.through else { return };
-        let Some(released) = self.appends.written(through, &self.cx.state.progress) else { return };
-        self.batch_delay.written(written.took);
-        if self.cx.state.stored.is_on() {
-            // The next decree may have waited for its vote to be durable.
-            actions.push(Action::Apply(Vec::new()));
-        }
-        actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
-        actions.push(Action::Flush);
-        self.cx.events.push(Event::Appended { through });
-        self.waiting_since.get_or_insert(now);
     }
 
     /// The latest time for the next turn. `None` if only an event requires one.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if self.is_persisting {
+        if self.dispatcher.is_persisting {
             return None;
         }
-        let has_work = self.cx.wants_links || self.cx.marks.are_due() || self.appends.has_progress();
+        let has_work =
+            self.cx.wants_links || self.cx.marks.are_due() || self.dispatcher.appends.has_progress();
         if has_work || self.cx.events.iter().any(|event| self.cx.core.concern(event) != Concern::Bookkeeping)
         {
             return Some(Instant(0));
@@ -106,8 +68,11 @@ impl<C: Consensus> ReplicaNode<C> {
             .events
             .first()
             .map(|_| self.waiting_since.map_or(Instant(0), |at| at + BOOKKEEPING_DELAY));
-        let of_duties = self.duties.deadline(&self.cx, self.core_due_at.is_none());
-        [events, self.core_due_at, self.batch_delay.deadline(), of_duties].into_iter().flatten().min()
+        let of_member = self.member.deadline(&self.cx, self.core_due_at.is_none());
+        [events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Runs the engine once, over the events so far, the messages that have arrived and the requests that are due. Returns the time
@@ -130,7 +95,7 @@ impl<C: Consensus> ReplicaNode<C> {
         actions: &mut Vec<Action>,
         is_checked: bool,
     ) -> Instant {
-        if self.is_persisting {
+        if self.dispatcher.is_persisting {
             return environment.now();
         }
         let mut arrived = mem::take(&mut self.arrived);
@@ -140,30 +105,27 @@ impl<C: Consensus> ReplicaNode<C> {
         arrived.drain(..).for_each(|event| self.take(now, event, actions));
         self.arrived = arrived;
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
-        self.note_served_logs();
-        self.duties.begin_turn(&mut self.cx, turn, actions);
-        self.add_requests(now, actions);
+        self.dispatcher.note_served_logs(&mut self.cx.events);
+        self.member.begin_turn(&mut self.cx, turn, actions);
+        let core = &self.cx.core;
+        self.dispatcher.add_requests(now, core.role(), core.is_pipelining(), &mut self.cx.events, actions);
         match self.concern(turn) {
             Concern::Everything => self.run_core(turn, actions),
             _ if is_checked => self.check_short_turn(turn, actions),
             concern => self.run_steps(concern, turn, actions),
         }
         let appends = |effect: &Effect| matches!(effect, Effect::Append { .. });
-        let is_logged = !self.appends.are_pending() && !self.output.effects.iter().any(appends);
-        let restart = self.duties.end_turn(&mut self.cx, turn, is_logged, actions);
-        self.output.effects.extend(restart.map(Effect::Stop));
+        let is_logged =
+            !self.dispatcher.appends.are_pending() && !self.dispatcher.output.effects.iter().any(appends);
+        let restart = self.member.end_turn(&mut self.cx, turn, is_logged, actions);
+        self.dispatcher.output.effects.extend(restart.map(Effect::Stop));
         if turn.is_periodic {
-            let trouble = self.duties.trouble(&self.cx);
+            let trouble = self.member.trouble(&self.cx);
             readiness::check(&mut self.cx, trouble, now);
         }
         self.order_effects(now, actions);
-        if self.cx.state.offers_state() {
-            *self.cx.state.stored.promised.lock() =
-                (!self.cx.core.must_relearn()).then(|| self.cx.core.promised());
-        }
-        if self.cx.state.progress.lacks_state() {
-            *self.cx.state.stored.accepted.lock() = self.cx.core.status().accepted;
-        }
+        let core = &self.cx.core;
+        self.dispatcher.publish_for_copies((!core.must_relearn()).then(|| core.promised()), || core.status());
         now
     }
 
@@ -183,7 +145,11 @@ impl<C: Consensus> ReplicaNode<C> {
         match concern {
             Concern::Bookkeeping => drop(self.waiting_since.get_or_insert(turn.now)),
             Concern::Reads => {
-                self.cx.core.handle_reads(turn.now, mem::take(&mut self.cx.events), &mut self.output);
+                self.cx.core.handle_reads(
+                    turn.now,
+                    mem::take(&mut self.cx.events),
+                    &mut self.dispatcher.output,
+                );
                 self.end_core_turn(turn.now, actions);
             }
             Concern::Everything => self.run_core(turn, actions),
@@ -198,9 +164,9 @@ impl<C: Consensus> ReplicaNode<C> {
         let concern = self.concern(turn);
         self.run_steps(concern, turn, actions);
         if concern != Concern::Everything {
-            let count = self.output.effects.len();
+            let count = self.dispatcher.output.effects.len();
             self.run_core(turn, actions);
-            let skipped = &self.output.effects[count..];
+            let skipped = &self.dispatcher.output.effects[count..];
             assert!(
                 skipped.is_empty(),
                 "a turn for {concern:?} has skipped a step with effects: {skipped:?}"
@@ -214,106 +180,53 @@ impl<C: Consensus> ReplicaNode<C> {
         if mem::take(&mut self.cx.wants_links) || self.core_due_at.is_some_and(|deadline| deadline <= now) {
             self.cx.events.push(Event::Links(turn.environment.links()));
         }
-        self.duties.before_engine(&self.cx);
-        self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.output);
-        if self.cx.settings.accept_all_messages || self.duties.accepts_messages() {
-            self.accept_messages(now);
+        self.member.before_engine(&self.cx);
+        self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.dispatcher.output);
+        // An application that waits for a skip cannot be asked: it has no state, and its thread is busy looking for a copy.
+        if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
+            while let Some(answers) = self.dispatcher.accept_messages() {
+                self.cx.core.handle(now, answers, &mut self.dispatcher.output);
+            }
         }
         self.end_core_turn(now, actions);
-        self.duties.after_engine(&self.cx, turn.is_periodic, actions);
-        self.cx.marks.update(&self.cx.core);
+        self.member.identity.follow(&self.cx.core, turn.is_periodic, actions);
+        self.cx.marks.update(self.cx.core.return_mark(), self.cx.core.must_relearn());
     }
 
     fn end_core_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        self.cx.events = mem::take(&mut self.output.emptied);
+        self.cx.events = mem::take(&mut self.dispatcher.output.emptied);
         (self.waiting_since, self.core_due_at) = (None, self.cx.core.deadline());
-        self.publish(now, actions);
+        let core = &self.cx.core;
+        let shown = CoreState {
+            role: self.member.shown_role(&self.cx),
+            version: core.version(),
+            promised: core.promised(),
+            passed: core.passed(),
+            is_pipelining: core.is_pipelining(),
+        };
+        self.dispatcher.publish(now, &shown, &mut self.cx.lag, actions);
     }
 
-    /// Tells the engine where the served logs begin, because old logs are deleted in the background [XFER-54].
-    fn note_served_logs(&mut self) {
-        let first = self.cx.state.stored.is_on().then(|| self.cx.files.index().first_served()).flatten();
-        if std::mem::replace(&mut self.serves_from, first) != first {
-            self.cx.events.splice(..0, first.map(Event::ServesFrom));
-        }
-    }
-
-    fn add_requests(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let admission = &self.cx.state.admission;
-        let role = self.cx.core.role();
-        self.batch_delay.set_pipelining(self.cx.core.is_pipelining() && role == Role::Primary);
-        let Taken { commands, forwards, since } = self.batch_delay.take(now, role, admission);
-        self.cx.events.extend(commands.into_iter().map(Event::Command));
-        actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
-        if !forwards.is_empty() {
-            self.cx.events.push(Event::Forward(forwards));
-        }
-    }
-
-    /// Accepts messages without asking the application. An acknowledgement is then ready as soon as its record is durable.
-    fn accept_messages(&mut self, now: Instant) {
-        loop {
-            let mut answers = Vec::new();
-            self.output.effects.retain(|effect| {
-                let Effect::Ask { question, ask: Question::AcceptMessage { .. } } = effect else {
-                    return true;
-                };
-                answers.push(Event::Answered { question: *question, answer: Answer::Accept(true) });
-                false
-            });
-            if answers.is_empty() {
-                return;
+    fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let mut rest = Rest::default();
+        let mut effects = mem::take(&mut self.dispatcher.output.effects);
+        for effect in effects.drain(..) {
+            if let Some(effect) = self.member.review(&mut self.cx, now, effect, actions) {
+                let core = &self.cx.core;
+                self.dispatcher.order_effect(now, effect, core.role(), || core.status(), &mut rest, actions);
             }
-            self.cx.core.handle(now, answers, &mut self.output);
         }
-    }
-
-    /// Publishes the result of a turn to other threads. The end of a lease is visible before any message of the turn is sent.
-    fn publish(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let (progress, was_primary) = (&self.cx.state.progress, self.cx.state.progress.is_leading());
-        let role = self.duties.shown_role(&self.cx);
-        let lease = self.output.lease.take();
-        if lease.is_some() {
-            // A reader that sees the lease has to see all that was chosen before it.
-            progress.set_passed(self.cx.core.passed());
-        }
-        progress.set_lease(lease);
-        actions.extend(self.output.reads.take().map(|(last, decree)| Action::ReadIndex(last, decree)));
-        self.cx.lag.note(now, progress.is_stable(), self.cx.core.passed(), progress.finished());
-        progress.set_version(self.cx.core.version());
-        progress.set_pipelining(self.cx.core.is_pipelining());
-        if progress.set_role(role) {
-            tracing::info!(?role, "role");
-            let own = self.cx.settings.engine.member;
-            if was_primary && self.cx.core.promised().member == own && self.primary == Some(own) {
-                // The replica has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
-                self.hint_primary(MemberId::EMPTY, actions);
-            }
-            actions.push(Action::Observe(Observation::Role(role)));
-        }
-    }
-
-    /// In place of a turn while the loop is paused: a legacy core still answers the status queries of the learn port [PROTO-171].
-    pub fn paused_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let is_query = |event: &mut Event| matches!(event, Event::Message { from, .. } if from.direction == Direction::Learn);
-        if self.duties.answers_while_paused() && self.cx.events.iter_mut().any(is_query) {
-            self.cx.core.handle(now, self.cx.events.extract_if(.., is_query).collect(), &mut self.output);
-            self.core_due_at = self.cx.core.deadline();
-            self.order_effects(now, actions);
-        }
+        self.dispatcher.output.effects = effects;
+        actions.push(Action::Flush);
+        self.member.service.hold_execution(&self.cx, actions);
+        self.order_identity_mark();
+        self.dispatcher.order_rest(now, rest, &mut self.cx.marks, actions);
     }
 
     /// Ends the engine. The actions only abort the requests that it has accepted [PROTO-168].
     pub fn end(&mut self, now: Instant, reason: &StopReason, actions: &mut Vec<Action>) {
-        let mut events = mem::take(&mut self.cx.events);
-        events.retain(|event| matches!(event, Event::Command(_)));
-        events.push(Event::Command(Command::Stop(reason.clone())));
-        self.cx.core.handle(now, events, &mut self.output);
-        let applies = self.output.effects.drain(..).filter_map(|effect| match effect {
-            Effect::Apply(apply) => Some(apply),
-            _ => None,
-        });
-        actions.push(Action::Apply(applies.collect()));
-        self.give_back(actions);
+        let events = last_events(mem::take(&mut self.cx.events), reason);
+        self.cx.core.handle(now, events, &mut self.dispatcher.output);
+        self.dispatcher.end(actions);
     }
 }

@@ -1,25 +1,22 @@
-//! The trait through which a driver runs a consensus core: the engine, or the model of the legacy library.
+//! The trait for comparisons of the engine with the model of the legacy library. A service's node calls [`Engine`] directly.
 
 use std::time::Duration;
 
 use super::earlier::{input_or_notice, split};
 use super::{
-    Absence, Concern, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken,
-    Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
+    Effect, Engine, Event, Input, Notice, Options, Output, Parameters, ReadToken, Recovered, Restart, Role,
+    Settings, Status, Window,
 };
 use crate::format::Progress;
-use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use crate::wire::{Message, Reach, StatusResponse, Vote};
+use crate::types::{Ballot, Decree, Instant, Position, ProtocolVersion};
+use crate::wire::{StatusResponse, Vote};
 
 /// One replica's consensus. The methods are those of [`Engine`]. A core that lacks a feature leaves its methods out.
 #[rustfmt::skip]
 pub trait Consensus: Sized + Send {
     /// Whether these replicas announce which set they belong to, and refuse members of other sets. Legacy
-    /// replicas do not.
+    /// replicas do not. Only the node of [`Engine`] does that, so `start_core` warns about any other core that expects it.
     const HAS_IDENTITY: bool = true;
-
-    /// [`HAS_IDENTITY`](Self::HAS_IDENTITY), for a core whose kind is chosen at run time.
-    fn has_identity(&self) -> bool { Self::HAS_IDENTITY }
 
     /// Starts from the state that a restart found on disk. `seed` determines every random choice; `now` is the
     /// driver's monotonic clock.
@@ -33,11 +30,6 @@ pub trait Consensus: Sized + Send {
         let inputs = events.into_iter().filter_map(|event| input_or_notice(event, |notice| self.notice(notice))).collect();
         self.step(now, inputs, output);
     }
-
-    /// The steps of a turn that this event needs.
-    fn concern(&self, _: &Event) -> Concern { Concern::Everything }
-    /// A turn for events that concern only reads.
-    fn handle_reads(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) { self.handle(now, events, output) }
 
     /// [`open`](Self::open) with the defaults.
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self;
@@ -55,46 +47,12 @@ pub trait Consensus: Sized + Send {
     fn is_primary(&self) -> bool;
     /// The highest ballot that the replica has promised.
     fn promised(&self) -> Ballot { self.status().promised }
-    /// The last decree that has passed (is committed).
-    fn passed(&self) -> Decree { self.status().passed }
-    /// The decree of the newest accepted vote.
-    fn accepted(&self) -> Decree { self.status().accepted.decree }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
-    /// Whether this replica's last election was planned: it followed a handover, a call of the application or a change
-    /// of the members.
-    fn is_election_planned(&self) -> bool { false }
     /// The position that the driver has to record as missing in the directory.
     fn return_mark(&self) -> Option<Position> { None }
     /// Whether the directory may have lost promises or votes, so that the replica does not vote.
     fn must_relearn(&self) -> bool { false }
-    /// Whether the directory has got its right to vote in this run, as a founder.
-    fn has_founded(&self) -> bool { false }
-    /// Whether the replica is fetching votes from another member.
-    fn is_fetching(&self) -> bool { false }
-    /// The newest accepted vote, and the number of the configuration that votes.
-    fn reached(&self) -> (Position, u32) { (self.status().accepted, self.status().configuration) }
-    /// How far the durable log reaches.
-    fn reach(&self) -> Reach { Reach { committed: self.passed(), newest: self.accepted(), ballot: 0 } }
-    /// The highest decree that the directory is known to have held and lost.
-    fn has_held(&self) -> Decree { Decree::ZERO }
-    /// Why the replica does not vote.
-    fn waits_for(&self) -> Option<Wait> { None }
-
-    /// Why the replica does not take part in its set.
-    fn unready(&self, _: Instant) -> Option<Unready> {
-        match self.role() {
-            Role::Primary | Role::Secondary => None,
-            Role::Preparing => Some(Unready::Election),
-            Role::Initializing => Some(Unready::CatchesUp),
-            Role::Inactive => Some(Unready::Inactive),
-        }
-    }
-
-    /// The proposed members that would not take part.
-    fn absent_from(&self, _: &MemberSet, _: &[Probe]) -> Vec<(MemberId, Absence)> { Vec::new() }
-    /// The introductions that the added members with new directories have to receive before a change of the members.
-    fn introductions(&self) -> Option<Vec<(MemberId, Message)>> { Some(Vec::new()) }
 
     /// [`recover`](Self::recover) with options.
     fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Self {
@@ -171,54 +129,13 @@ impl Consensus for Engine {
         Engine::start(settings, disk, options, seed, now)
     }
 
-    fn passed(&self) -> Decree {
-        self.cx.passed
-    }
-
-    fn accepted(&self) -> Decree {
-        self.cx.accepted.decree()
-    }
-
-    fn is_fetching(&self) -> bool {
-        self.learner.is_learning()
-    }
-    fn has_founded(&self) -> bool {
-        self.admission.has_founded()
-    }
-
-    fn reached(&self) -> (Position, u32) {
-        (self.cx.accepted.position(), self.cx.configuration.number)
-    }
-
-    fn is_election_planned(&self) -> bool {
-        self.leadership.is_planned()
-    }
-
-    fn reach(&self) -> Reach {
-        self.cx.reach()
-    }
-
-    fn concern(&self, event: &Event) -> Concern {
-        Engine::concern(self, event)
-    }
-
-    fn unready(&self, now: Instant) -> Option<Unready> {
-        Engine::unready(self, now)
-    }
-
-    fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
-        Engine::absent_from(self, members, probes)
-    }
-
     forward! { &self:
         deadline -> Option<Instant>, version -> ProtocolVersion, status -> Status, role -> Role, is_primary -> bool,
-        promised -> Ballot, is_pipelining -> bool, return_mark -> Option<Position>, must_relearn -> bool, has_held -> Decree,
-        waits_for -> Option<Wait>, introductions -> Option<Vec<(MemberId, Message)>>,
+        promised -> Ballot, is_pipelining -> bool, return_mark -> Option<Position>, must_relearn -> bool,
     }
 
     forward! { &mut self:
         handle(now: Instant, events: Vec<Event>, output: &mut Output),
-        handle_reads(now: Instant, events: Vec<Event>, output: &mut Output),
         notice(notice: Notice<'_>),
         step(now: Instant, inputs: Vec<Input>, output: &mut Output),
         turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),

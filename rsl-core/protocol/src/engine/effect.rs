@@ -12,7 +12,7 @@
 //!    queue: `Save` and `Release` directly after the decree that they name; `Hold` and `Status { is_primary:
 //!    true }` before the next decree starts.
 //! 6. Late answers to questions and late results of transfers do no harm: the engine drops them by their id.
-//! 7. If [`Consensus::return_mark`](super::Consensus::return_mark) has changed in a turn, record that durably
+//! 7. If [`Engine::return_mark`](super::Engine::return_mark) has changed in a turn, record that durably
 //!    in the directory before performing the effects of the turn.
 //! 8. Write [`Output::progress`](super::Output::progress) after the appends of the turn are durable.
 

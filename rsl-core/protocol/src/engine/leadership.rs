@@ -58,7 +58,7 @@ pub(super) struct Leadership {
     traffic: Traffic,
     /// Call an election at once, without waiting for the election timer.
     is_forced: bool,
-    /// See [`Consensus::is_election_planned`](super::Consensus::is_election_planned).
+    /// See [`Engine::is_election_planned`](super::Engine::is_election_planned).
     is_planned: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,

@@ -8,7 +8,7 @@ use super::participation::{Absence, Probe, Unready, absence};
 use super::recovered::LogFileInfo;
 use super::right_to_vote::Wait;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
-use crate::wire::{LogRange, Message};
+use crate::wire::{LogRange, Message, Reach};
 
 /// A copy of the engine's state for readers.
 #[derive(Clone, Debug)]
@@ -77,6 +77,49 @@ impl Engine {
     #[must_use]
     pub const fn promised(&self) -> Ballot {
         self.cx.promised
+    }
+
+    /// The last decree that has passed (is committed).
+    #[must_use]
+    pub fn passed(&self) -> Decree {
+        self.cx.passed
+    }
+
+    /// The decree of the newest accepted vote.
+    #[must_use]
+    pub fn accepted(&self) -> Decree {
+        self.cx.accepted.decree()
+    }
+
+    /// The newest accepted vote, and the number of the configuration that votes.
+    #[must_use]
+    pub fn reached(&self) -> (Position, u32) {
+        (self.cx.accepted.position(), self.cx.configuration.number)
+    }
+
+    /// How far the durable log reaches.
+    #[must_use]
+    pub fn reach(&self) -> Reach {
+        self.cx.reach()
+    }
+
+    /// Whether the replica is fetching votes from another member.
+    #[must_use]
+    pub fn is_fetching(&self) -> bool {
+        self.learner.is_learning()
+    }
+
+    /// Whether the directory has got its right to vote in this run, as a founder.
+    #[must_use]
+    pub fn has_founded(&self) -> bool {
+        self.admission.has_founded()
+    }
+
+    /// Whether this replica's last election was planned: it followed a handover, a call of the application or a change
+    /// of the members.
+    #[must_use]
+    pub fn is_election_planned(&self) -> bool {
+        self.leadership.is_planned()
     }
 
     /// The protocol version that this replica speaks.

@@ -11,7 +11,7 @@ use super::snapshots::Snapshot;
 use crate::plan::Plan;
 use crate::slips::record_of;
 use crate::world::{Node, World};
-use rsl_core_protocol::engine::{Consensus as _, Role};
+use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
 use rsl_core_protocol::wire::Vote;
 
@@ -194,7 +194,7 @@ impl World<'_> {
         let Node { process: Some(process), seen, .. } = &mut self.nodes[host] else { return };
         if self.plan.slips.is_some() {
             seen.state = self.checker.histories.state_of(host);
-            (seen.executed, seen.accepted) = (process.state.progress.executed(), process.core().accepted());
+            (seen.executed, seen.accepted) = (process.state.progress.executed(), process.node.accepted());
             seen.configuration = Some(process.state.configuration.lock().clone());
         }
     }
@@ -372,10 +372,8 @@ impl World<'_> {
         }
         for host in self.first_set().filter(|host| running[*host]) {
             self.account.was_blind |= self.could_go_unnoticed(host);
-            let has_won = self.nodes[host]
-                .process
-                .as_ref()
-                .is_some_and(|member| member.node.core().role() == Role::Primary);
+            let has_won =
+                self.nodes[host].process.as_ref().is_some_and(|member| member.node.role() == Role::Primary);
             if self.account.was_blind && has_won && !self.is_current(host) {
                 self.account.misled.insert(host);
             }

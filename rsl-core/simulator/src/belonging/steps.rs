@@ -138,7 +138,7 @@ impl World<'_> {
         let Some(process) = self.primary().and_then(|host| self.nodes[host].process.as_ref()) else {
             return false;
         };
-        let status = process.core().status();
+        let status = process.node.status();
         if add.is_some() && status.log_range.checkpointed_decree == Decree::ZERO {
             // The manual asks for a checkpoint first.
             self.submit_special(SAVE, &[]);

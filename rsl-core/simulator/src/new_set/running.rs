@@ -142,7 +142,7 @@ impl<'a> World<'a> {
             }
             let executed = primary.state.progress.executed();
             // Another member may execute the new set's own decrees sooner than the primary does.
-            let reached = executed.next().max(primary.core().status().passed);
+            let reached = executed.next().max(primary.node.status().passed);
             let mut states = self.processes().filter_map(|process| process.machine.view());
             if let Some((stored, _)) = states.find(|(at, _)| *at > reached) {
                 return Err(fails(format!(
@@ -161,21 +161,20 @@ impl<'a> World<'a> {
     /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that the others never see. That
     /// member must stop within seconds of executing it, and the others must stay ready [V7-47].
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
-        let Some(odd) = self.processes().position(|process| process.core().role() != Role::Primary) else {
+        let Some(odd) = self.processes().position(|process| process.node.role() != Role::Primary) else {
             return Ok(());
         };
         let until = self.now + self.plan.patience();
         let (mut forged, mut executed_at) = (None, None);
         while self.now < until {
             self.step_of_new_set()?;
-            let is_candidate = |process: &Process| process.core().role() == Role::Preparing;
+            let is_candidate = |process: &Process| process.node.role() == Role::Preparing;
             if forged.is_some() && executed_at.is_none() && self.processes().any(is_candidate) {
                 // The election may choose the forged vote for all members, or replace it.
                 return Ok(());
             }
             // A member that is no secondary yet ignores the vote, and fetches the right one.
-            let follows =
-                |process: &&mut Process| forged.is_some() || process.core().role() == Role::Secondary;
+            let follows = |process: &&mut Process| forged.is_some() || process.node.role() == Role::Secondary;
             for event in self.nodes[odd]
                 .process
                 .as_mut()

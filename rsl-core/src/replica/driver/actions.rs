@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Driver, Turned};
-use crate::engine::{Consensus, Destination, Question, Role};
+use crate::engine::{Destination, Engine, Question, Role};
 use crate::node::files::look;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
@@ -11,7 +11,7 @@ use crate::replica::shared::{Cookie, LoopMessage};
 use crate::types::Instant;
 use crate::wire::{Kind, Message};
 
-impl<C: Consensus> Driver<C> {
+impl Driver {
     /// Performs the waiting actions, except the write and the stop: they come last, and are left to the caller.
     pub(super) fn perform(&mut self, now: Instant) -> Turned {
         let (mut actions, mut turned) = (std::mem::take(&mut self.actions), Turned::default());
@@ -95,7 +95,7 @@ impl<C: Consensus> Driver<C> {
     fn observe(&self, observation: &Observation) {
         match *observation {
             Observation::Role(role) => {
-                if role == Role::Preparing && !self.node.core().is_election_planned() {
+                if role == Role::Preparing && !self.node.engine().is_some_and(Engine::is_election_planned) {
                     self.shared.counters.election();
                 }
                 self.shared.reads.wake();

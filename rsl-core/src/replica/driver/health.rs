@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use super::Driver;
-use crate::engine::{Consensus, Role, Status};
+use crate::engine::{Role, Status};
 use crate::replica::shared::PeerHealth;
 use crate::types::{Decree, Instant, MemberId};
 
-impl<C: Consensus> Driver<C> {
+impl Driver {
     /// The health of the peers and of this replica, in this order. Empty unless the replica is primary [PROTO-185]
     /// [PROTO-186].
     pub(super) fn health(&self) -> Vec<PeerHealth> {
-        let status = self.node.core().status();
+        let status = self.node.status();
         if !status.is_primary && status.role != Role::Primary {
             return Vec::new();
         }

@@ -8,7 +8,7 @@ use mio::event::Event;
 
 use super::Turned;
 use super::loop_threads::LoopThreads;
-use crate::engine::{Consensus, Role, StopReason};
+use crate::engine::{Role, StopReason};
 use crate::runtime::Membership;
 use crate::threads::event_loop::{Client, Turn};
 
@@ -16,20 +16,20 @@ use crate::threads::event_loop::{Client, Turn};
 const TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
-pub(super) struct HostedLoop<C> {
+pub(super) struct HostedLoop {
     /// `None` after the end: this keeps the directory locked, and the replica may start again at once.
-    threads: Option<Arc<LoopThreads<C>>>,
+    threads: Option<Arc<LoopThreads>>,
     /// Counts as the thread that the replica has otherwise.
     membership: Option<Membership>,
 }
 
-impl<C: Consensus + 'static> HostedLoop<C> {
-    pub(super) const fn new(threads: Arc<LoopThreads<C>>, membership: Membership) -> HostedLoop<C> {
+impl HostedLoop {
+    pub(super) const fn new(threads: Arc<LoopThreads>, membership: Membership) -> HostedLoop {
         HostedLoop { threads: Some(threads), membership: Some(membership) }
     }
 
     /// Ends the replica on another thread, because that waits for the disk.
-    fn end_by(&mut self, end: impl FnOnce(&LoopThreads<C>) + Send + 'static) {
+    fn end_by(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
         let (membership, endings) =
             (self.membership.take(), Arc::clone(&threads.log.shared.runtime.0.endings));
@@ -44,7 +44,7 @@ impl<C: Consensus + 'static> HostedLoop<C> {
     }
 }
 
-impl<C: Consensus + 'static> Client for HostedLoop<C> {
+impl Client for HostedLoop {
     fn ready(&mut self, event: &Event) {
         if let Some(threads) = &self.threads {
             threads.driver.lock().net.ready(event);
@@ -80,7 +80,7 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
             }
         };
         // Heartbeats may come together. Elections must not: their times are random, so that one candidate is first.
-        if driver.node.core().role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
+        if driver.node.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
     }
 
     fn panicked(&mut self, text: String) {

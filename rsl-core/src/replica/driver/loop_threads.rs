@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::hosted_loop::HostedLoop;
 use super::{Driver, Turned};
-use crate::engine::{Consensus, StopReason};
+use crate::engine::StopReason;
 use crate::node::NodeEvent;
 use crate::replica::api::ReplicaHost;
 use crate::replica::apply::execute_on_loop;
@@ -21,10 +21,10 @@ use crate::threads::event_loop::Place;
 
 /// The thread that holds the driver's lock runs the turns. It releases the lock while it writes the log or executes. If that
 /// takes too long, the other thread takes the lock, and the two exchange their roles.
-pub(crate) struct LoopThreads<C> {
+pub(crate) struct LoopThreads {
     shared: Arc<Shared>,
     machine: Arc<dyn ReplicaHost>,
-    pub(crate) driver: Mutex<Driver<C>>,
+    pub(crate) driver: Mutex<Driver>,
     pub(crate) log: Arc<Log>,
     servers: Mutex<Option<Servers>>,
     /// The thread that runs the turns.
@@ -33,9 +33,9 @@ pub(crate) struct LoopThreads<C> {
     _own_threads: Option<Counted>,
 }
 
-impl<C: Consensus + 'static> LoopThreads<C> {
+impl LoopThreads {
     pub(crate) fn new(
-        mut driver: Driver<C>,
+        mut driver: Driver,
         log: Arc<Log>,
         servers: Servers,
         own: Option<Counted>,
@@ -166,7 +166,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
                 continue;
             }
             // The clients of a primary must not wait for the write of the next vote. A secondary acknowledges first.
-            if driver.node.core().is_primary() && mem::take(&mut driver.has_unapplied) {
+            if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
                 self.shared.execution.changed.notify_one();
             }
             drop(driver);

@@ -14,9 +14,9 @@ use std::time::Duration;
 use self::callers::Callers;
 pub(crate) use self::loop_threads::LoopThreads;
 use self::sockets::Sockets;
-use crate::engine::{Command, Consensus, Event, PeerLink, Status, StopReason};
+use crate::engine::{Command, Event, PeerLink, Status, StopReason};
 use crate::net::{NetEvent, PacketService};
-use crate::node::{Action, Batch, NodeEvent, ReplicaNode};
+use crate::node::{Action, AnyNode, Batch, NodeEvent};
 use crate::replica::api::ReplicaHost;
 use crate::replica::apply::{CallbackTask, CallbackTasks};
 use crate::replica::catch_up::{Copier, Transfers};
@@ -29,10 +29,10 @@ use crate::wire::Announcement;
 /// The longest sleep of the loop while it is paused.
 const PAUSED: Duration = Duration::from_millis(10);
 
-/// The state of the loop around a node with the consensus core `C`.
-pub(crate) struct Driver<C> {
+/// The state of the loop around a node.
+pub(crate) struct Driver {
     shared: Arc<Shared>,
-    node: ReplicaNode<C>,
+    node: AnyNode,
     machine: Arc<dyn ReplicaHost>,
     net: PacketService,
     files: Arc<Files>,
@@ -56,8 +56,8 @@ pub(crate) struct Driver<C> {
 }
 
 /// What a start has made for the loop.
-pub(crate) struct Parts<C> {
-    pub(crate) node: ReplicaNode<C>,
+pub(crate) struct Parts {
+    pub(crate) node: AnyNode,
     pub(crate) actions: Vec<Action>,
     pub(crate) net: PacketService,
     pub(crate) configuration: Configuration,
@@ -80,16 +80,16 @@ impl Turned {
     }
 }
 
-impl<C: Consensus> Driver<C> {
+impl Driver {
     pub(crate) fn new(
         (shared, machine): (&Arc<Shared>, &Arc<dyn ReplicaHost>),
-        parts: Parts<C>,
+        parts: Parts,
         files: &Arc<Files>,
         transfers: Transfers,
         copier: &Arc<Copier>,
         callback_tasks: CallbackTasks,
         resolver: &Arc<Resolver>,
-    ) -> Driver<C> {
+    ) -> Driver {
         let Parts { node, actions, net, configuration } = parts;
         let waker = net.waker();
         shared.mailbox.connect(move || waker.wake());
@@ -143,7 +143,7 @@ impl<C: Consensus> Driver<C> {
         self.has_ended = true;
         self.node.end(now, reason, &mut self.actions);
         self.perform(now);
-        Box::new(self.node.core().status())
+        Box::new(self.node.status())
     }
 
     /// The maximum sleep of the loop, which ends at `wake_at`. `None` means until another thread wakes it.
@@ -225,7 +225,7 @@ impl<C: Consensus> Driver<C> {
                 return self.give(NodeEvent::Resolved(member, port));
             }
             // The caller may have given up.
-            LoopMessage::Status(asker) => drop(asker.send(self.node.core().status())),
+            LoopMessage::Status(asker) => drop(asker.send(self.node.status())),
             LoopMessage::Health(asker) => drop(asker.send(self.health())),
             LoopMessage::Metrics(asker) => {
                 self.shared.progress.answer_probe();
@@ -279,14 +279,14 @@ impl<C: Consensus> Driver<C> {
 
     /// What only the loop knows of the metrics.
     fn reading(&self) -> LoopReading {
-        let (status, now) = (self.node.core().status(), self.shared.clock.now());
+        let (status, now) = (self.node.status(), self.shared.clock.now());
         let execution_lag = self.node.execution_lag(now);
         *self.shared.execution_lag.lock() = execution_lag;
         LoopReading {
             acknowledging: self.acknowledging(&status, now),
             status,
             execution_lag,
-            is_pipelining: self.node.core().is_pipelining(),
+            is_pipelining: self.node.is_pipelining(),
             unready: self.node.unready(now),
             differs: self.node.has_other_history(),
             service: self.node.service_status(now),

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use super::errors::StartError;
 use super::threads::{Home, spawn};
-use crate::engine::{Command, Consensus, Engine, Event, StopReason};
+use crate::engine::{Command, Consensus, Event, StopReason};
 use crate::limits;
 use crate::net::{NetSettings, PacketService};
 use crate::node::start::{Start, Started};
-use crate::node::{NodeSettings, Notification, ReplicaNode, Restoring};
+use crate::node::{AnyNode, NodeSettings, Notification, OtherCore, Restoring};
 use crate::replica::api::{CallbackHost, Replica, ReplicaHost, StateMachine};
 use crate::replica::apply::Reload;
 use crate::replica::catch_up::{ServerFailure, Servers};
@@ -41,11 +41,12 @@ impl Replica {
         setup: Setup,
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
     ) -> Result<Replica, StartError> {
-        Replica::start_with::<Engine>(setup, attach, None)
+        Replica::start_with(setup, attach, None, None)
     }
 
     /// Starts a replica with another consensus core and its restart function. This is for comparisons with the old
-    /// library; a service calls [`start`](Replica::start).
+    /// library; a service calls [`start`](Replica::start). Any core other than the engine runs as a legacy member: it has no
+    /// identity, and does not check the set of a sender or the age of its own directory.
     ///
     /// # Errors
     /// Like [`start`](Replica::start).
@@ -54,12 +55,24 @@ impl Replica {
         machine: Arc<dyn StateMachine>,
         restore: Restore,
     ) -> Result<Replica, StartError> {
-        Replica::start_with::<C>(setup, |replica| CallbackHost::attach(machine, replica), Some(restore))
+        let other_core = OtherCore::of::<C>();
+        if other_core.is_some() && C::HAS_IDENTITY {
+            tracing::warn!(
+                "this consensus core runs as a legacy member, without the checks of its set and its directory"
+            );
+        }
+        Replica::start_with(
+            setup,
+            |replica| CallbackHost::attach(machine, replica),
+            other_core,
+            Some(restore),
+        )
     }
 
-    fn start_with<C: Consensus + 'static>(
+    fn start_with(
         setup: Setup,
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
+        other_core: Option<OtherCore>,
         restore: Option<Restore>,
     ) -> Result<Replica, StartError> {
         let setup = setup.with_absolute_paths().with_named_tls()?;
@@ -75,9 +88,9 @@ impl Replica {
             addresses: Addresses::default(),
             replica: replica.clone(),
             restore,
-            launch: launch::<C>,
+            other_core,
         };
-        (launcher.launch)(&launcher, &shared).inspect_err(|_| launcher.abort_reads(&shared))?;
+        launch(&launcher, &shared).inspect_err(|_| launcher.abort_reads(&shared))?;
         Ok(replica)
     }
 }
@@ -92,8 +105,8 @@ pub(crate) struct Launcher {
     replica: Replica,
     /// The restart of another consensus core.
     restore: Option<Restore>,
-    /// [`launch`] for this consensus core.
-    launch: fn(&Launcher, &Arc<Shared>) -> Result<(), StartError>,
+    /// `None` for the engine.
+    other_core: Option<OtherCore>,
 }
 
 impl Launcher {
@@ -125,7 +138,7 @@ impl Reload for Launcher {
         tracing::info!(?reason, "the replica restarts in place");
         self.replica.continue_as(Arc::clone(&next));
         next.tell_election_delay();
-        if let Err(error) = (self.launch)(self, &next) {
+        if let Err(error) = launch(self, &next) {
             if !next.service.is_abandoned() {
                 tracing::error!(%error, "in-place restart failed");
             }
@@ -140,11 +153,11 @@ impl Reload for Launcher {
 }
 
 /// Restores, listens, and starts all threads.
-fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
+fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
     let config = &setup.config;
     let _span = shared.span.enter();
-    let mut started = restore_state(launcher, shared, C::HAS_IDENTITY)?;
+    let mut started = restore_state(launcher, shared, launcher.other_core.is_none())?;
     let device: Box<dyn Device> = match started.journal.take() {
         Some((journal, key)) => Box::new(JournalDevice { journal, key }),
         None => Box::new(FileDevice),
@@ -185,8 +198,15 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     *shared.awaited_port.lock() = None;
 
     let (settings, now, mut actions) = (node_settings(setup, shared), shared.clock.now(), Vec::new());
-    let node =
-        ReplicaNode::new(C::open, settings, &shared.state, &mut started, &mut random, now, &mut actions);
+    let node = AnyNode::new(
+        launcher.other_core,
+        settings,
+        &shared.state,
+        &mut started,
+        &mut random,
+        now,
+        &mut actions,
+    );
     let parts = Parts { node, actions, net, configuration: started.recovered.voting_configuration };
     spawn(launcher, shared, parts, Log::new(started.log, device, &started.files, shared), servers, home)
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 
 use super::errors::StartError;
 use super::launch::Launcher;
-use crate::engine::{Consensus, StopReason};
+use crate::engine::StopReason;
 use crate::limits;
 use crate::node::ExecutionOrder;
 use crate::replica::Refused;
@@ -63,10 +63,10 @@ fn attach(signal: &Signal, tasks: Vec<Arc<Task>>) {
 }
 
 /// Starts all threads. The spawner creates those that run callbacks, in the legacy order [API-51].
-pub(crate) fn spawn<C: Consensus + 'static>(
+pub(crate) fn spawn(
     launcher: &Launcher,
     shared: &Arc<Shared>,
-    parts: Parts<C>,
+    parts: Parts,
     log: Arc<Log>,
     servers: Servers,
     home: Home,

@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::engine::{Consensus, Destination, Event, PeerLink};
+use crate::engine::{Destination, Engine, Event, PeerLink};
 use crate::node::Action;
-use crate::node::context::Context;
-use crate::node::duties::Turn;
+use crate::node::context::{Context, Turn};
 use crate::node::right_to_vote::REPEAT_INTERVAL;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Announcement, Header, Kind, Message, Named};
@@ -95,12 +94,7 @@ impl Links {
     }
 
     /// Sends the receipts and the probes that are due, and replaces connections.
-    pub(crate) fn watch(
-        &mut self,
-        cx: &mut Context<impl Consensus>,
-        turn: Turn<'_>,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(crate) fn watch(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let Turn { now, environment, .. } = turn;
         if self.moving.is_empty() && self.deadline().is_none_or(|at| now < at) {
             return;
@@ -126,7 +120,7 @@ impl Links {
     }
 
     /// Limits votes to the smallest size that any member accepts, because a member closes the connection at a longer packet.
-    pub(crate) fn agree_on_limit(&self, cx: &mut Context<impl Consensus>, now: Instant) {
+    pub(crate) fn agree_on_limit(&self, cx: &mut Context, now: Instant) {
         let own = cx.settings.engine.max_vote_len;
         for (limit, member) in self.limits().filter(|(limit, _)| *limit != own) {
             cx.reports.tell_other_limit(now, member, limit, own);
@@ -270,7 +264,7 @@ impl Links {
 }
 
 /// A question that every member answers at once.
-pub(crate) fn probe(core: &impl Consensus, member: MemberId) -> Action {
+pub(crate) fn probe(core: &Engine, member: MemberId) -> Action {
     Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(core.version())))
 }
 

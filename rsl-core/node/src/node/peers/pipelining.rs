@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::engine::{Consensus, Role};
+use crate::engine::{Engine, Role};
 use crate::node::right_to_vote::IdentityState;
 use crate::node::{Environment, NodeSettings};
 use crate::types::{Decree, Instant};
@@ -35,7 +35,7 @@ impl PipeliningSwitch {
     pub(crate) fn may_begin(
         &mut self,
         now: Instant,
-        core: &impl Consensus,
+        core: &Engine,
         identity: &IdentityState,
         environment: &dyn Environment,
     ) -> Option<bool> {

@@ -6,9 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::engine::{Consensus, Role};
-use crate::node::context::Context;
-use crate::node::duties::Turn;
+use crate::engine::Role;
+use crate::node::context::{Context, Turn};
 use crate::node::right_to_vote::IdentityState;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
@@ -74,7 +73,7 @@ pub(crate) enum Founding {
 
 impl Founding {
     /// Warns once if the set is founded without a member that would be stranded if it ran the legacy library.
-    pub(crate) fn watch(&mut self, cx: &Context<impl Consensus>, identity: &IdentityState, turn: Turn<'_>) {
+    pub(crate) fn watch(&mut self, cx: &Context, identity: &IdentityState, turn: Turn<'_>) {
         let now = turn.now;
         match *self {
             Founding::NotSeen if cx.core.passed() > Decree::ZERO => *self = Founding::Over,
@@ -104,7 +103,7 @@ impl Founding {
     }
 
     /// Reports each member whose own messages show that it is stranded.
-    pub(crate) fn report_stranded(cx: &mut Context<impl Consensus>, identity: &IdentityState, now: Instant) {
+    pub(crate) fn report_stranded(cx: &mut Context, identity: &IdentityState, now: Instant) {
         let hindered = |(member, features): (MemberId, Option<u64>)| {
             Some((member, Founding::obstacles_for(cx, features?)?))
         };
@@ -114,7 +113,7 @@ impl Founding {
     }
 
     /// What hinders a member with these features, as the end of a sentence about it.
-    fn obstacles_for(cx: &Context<impl Consensus>, features: u64) -> Option<String> {
+    fn obstacles_for(cx: &Context, features: u64) -> Option<String> {
         let members = cx.state.configuration.lock().members.clone();
         let all = Obstacle::all_in(&members, cx.core.is_pipelining(), cx.state.stored.is_on());
         let texts: Vec<String> =

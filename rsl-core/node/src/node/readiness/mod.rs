@@ -8,31 +8,46 @@ use std::sync::atomic::Ordering;
 pub(super) use self::absences::{Absences, News};
 pub(super) use self::lag::Lag;
 use super::context::Context;
-use super::duties::Trouble;
 use super::reports::Reports;
-use crate::engine::{Consensus, Role, Unready, Wait};
-use crate::types::Instant;
+use crate::engine::{Role, Status, Unready, Wait};
+use crate::shared::{NodeState, Progress};
+use crate::types::{Instant, MemberId};
+
+/// What is wrong with this replica.
+#[derive(Debug)]
+pub(crate) struct Trouble {
+    /// How this replica differs from other members, unless a majority agrees with it.
+    pub(crate) difference: Option<String>,
+    pub(crate) has_other_history: bool,
+    pub(crate) has_lost_files: bool,
+    /// A reason for not being ready that already has its own message in the diagnostic log.
+    pub(crate) reported: Option<String>,
+    /// Reasons for not being ready. The first takes precedence over the engine's reasons, and the second applies only without them.
+    pub(crate) awaited_identity: Option<String>,
+    pub(crate) awaited_confirmation: Option<String>,
+}
 
 /// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
-pub(super) fn unready(cx: &Context<impl Consensus>, trouble: Trouble, now: Instant) -> Option<String> {
-    let (lately, progress) = (cx.absences.lately(), &cx.state.progress);
+pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<String> {
     let of_engine =
         || cx.core.unready(now).map(|why| refusal(cx, &why, now).unwrap_or_else(|| why.to_string()));
     let own = trouble.reported.or(trouble.awaited_identity).or_else(of_engine);
-    own.or(trouble.awaited_confirmation).or_else(|| {
-        let lags = cx.lag.exceeds(lately, now, progress.finished());
-        lags.then(|| {
-            format!(
-                "its execution lags: {} committed log entries wait for the application \
-                     (see docs/RECOVERY.md#the-application-is-slow-or-hangs)",
-                progress.pending()
-            )
-        })
+    own.or(trouble.awaited_confirmation).or_else(|| lagging(&cx.lag, &cx.absences, &cx.state.progress, now))
+}
+
+/// The reason for not being ready, if the execution trails the log by too much.
+pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: Instant) -> Option<String> {
+    lag.exceeds(absences.lately(), now, progress.finished()).then(|| {
+        format!(
+            "its execution lags: {} committed log entries wait for the application \
+             (see docs/RECOVERY.md#the-application-is-slow-or-hangs)",
+            progress.pending()
+        )
     })
 }
 
 /// The refusal by a member that the engine waits for. The engine takes that member for silent, and would advise to start it or to vouch.
-fn refusal(cx: &Context<impl Consensus>, why: &Unready, now: Instant) -> Option<String> {
+fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
     let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })
     | Unready::NoMajority { silent }) = why
     else {
@@ -42,15 +57,27 @@ fn refusal(cx: &Context<impl Consensus>, why: &Unready, now: Instant) -> Option<
 }
 
 /// Warns about the members that the set has been unable to count on for a while.
-pub(super) fn check(cx: &mut Context<impl Consensus>, trouble: Trouble, now: Instant) {
+pub(super) fn check(cx: &mut Context, trouble: Trouble, now: Instant) {
     // No warning is needed for a replica that is not a member, or that has already logged why it waits for an operator.
     let is_told = cx.core.role() == Role::Inactive
         || trouble.reported.is_some()
         || cx.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());
     let unready = unready(cx, trouble, now).filter(|_| !is_told);
-    let serves_set = cx.core.role() == Role::Primary && unready.is_none();
-    cx.state.stored.serves_set.store(serves_set, Ordering::Relaxed);
-    for news in cx.absences.check(now, unready, &cx.core.status()) {
-        Reports::tell_absence(cx.settings.engine.member, &news);
+    report(&mut cx.absences, &cx.state, cx.settings.engine.member, &cx.core.status(), unready, now);
+}
+
+/// Publishes whether this replica serves its set, and logs which members have become absent or have returned.
+pub(super) fn report(
+    absences: &mut Absences,
+    state: &NodeState,
+    own: MemberId,
+    status: &Status,
+    unready: Option<String>,
+    now: Instant,
+) {
+    let serves_set = status.role == Role::Primary && unready.is_none();
+    state.stored.serves_set.store(serves_set, Ordering::Relaxed);
+    for news in absences.check(now, unready, status) {
+        Reports::tell_absence(own, &news);
     }
 }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::engine::{Caller, Consensus};
+use crate::engine::{Caller, Engine};
 use crate::format::{DirectoryRecord, MemberRecord};
 use crate::types::{Decree, DirectoryId, MemberId};
 use crate::wire::{Kind, Message, Reach, Reminder, Standing};
@@ -65,7 +65,7 @@ pub(crate) struct Generations {
 }
 
 impl Generations {
-    pub(crate) fn new(record: &DirectoryRecord, core: &impl Consensus) -> Generations {
+    pub(crate) fn new(record: &DirectoryRecord, core: &Engine) -> Generations {
         let known = |stored: &MemberRecord| {
             let ballot = record.ballots.get(&stored.member).map_or(0, |number| u64::from(*number) << 32);
             let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
@@ -109,7 +109,7 @@ impl Generations {
     }
 
     /// Updates the standing when the engine loses or regains the right to vote. Returns whether the standing has changed.
-    pub(crate) fn follow(&mut self, core: &impl Consensus) -> bool {
+    pub(crate) fn follow(&mut self, core: &Engine) -> bool {
         if core.must_relearn() == self.is_in_doubt {
             return false;
         }

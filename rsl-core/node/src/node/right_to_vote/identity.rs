@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::generations::Generations;
-use crate::engine::{Consensus, Destination, Founding, Origin, Role, SetIdentity, Step, View, Wait};
+use crate::engine::{Destination, Engine, Founding, Origin, Role, SetIdentity, Step, View, Wait};
 use crate::files::Files;
 use crate::format::{DirectoryRecord, Past, Subject};
 use crate::node::{Action, Environment, NodeSettings};
@@ -62,14 +62,14 @@ pub(crate) struct IdentityState {
     retry_at: Instant,
 }
 
-pub(crate) fn view(core: &impl Consensus) -> View {
+pub(crate) fn view(core: &Engine) -> View {
     View { role: core.role(), promised: core.promised() }
 }
 
 impl IdentityState {
     pub(crate) fn new<J>(
         mut record: DirectoryRecord,
-        (core, state): (&impl Consensus, &NodeState),
+        (core, state): (&Engine, &NodeState),
         Started { files, recovered, .. }: &Started<J>,
         settings: &NodeSettings,
         random: &mut dyn FnMut() -> u64,
@@ -111,12 +111,12 @@ impl IdentityState {
     }
 
     /// When [`step`](Self::step) must run next, even without a message.
-    pub(crate) fn deadline(&self, core: &impl Consensus) -> Option<Instant> {
+    pub(crate) fn deadline(&self, core: &Engine) -> Option<Instant> {
         self.machine.deadline(view(core)).filter(|_| self.writing.is_none())
     }
 
     /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
-    pub(crate) fn is_adrift(&self, core: &impl Consensus) -> bool {
+    pub(crate) fn is_adrift(&self, core: &Engine) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
         // Entries learned from a member without an identity do not tie the directory to a set.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
@@ -132,7 +132,7 @@ impl IdentityState {
 
     /// The reason for the operator why this directory waits for its list [V7-54], or has not adopted the identity that it has
     /// heard [V7-45].
-    pub(crate) fn awaited(&self, core: &impl Consensus) -> Option<String> {
+    pub(crate) fn awaited(&self, core: &Engine) -> Option<String> {
         if self.has_other_list_for(core.reached().1) {
             return Some(
                 "this directory has voted with members that the given list lacks, or has with another right to vote. It waits for a \
@@ -152,19 +152,13 @@ impl IdentityState {
     }
 
     /// Adopts the identity that the directory has heard without waiting for a majority, because an operator has vouched.
-    pub(crate) fn vouch(&mut self, now: Instant, core: &impl Consensus, actions: &mut Vec<Action>) {
+    pub(crate) fn vouch(&mut self, now: Instant, core: &Engine, actions: &mut Vec<Action>) {
         self.machine.doubts().into_iter().for_each(|(_, set)| self.adopt(now, set, core, actions));
         self.record.past.has_lost_identity = false;
     }
 
     /// Makes the directory a part of this set. The identity file is written before the first record.
-    pub(crate) fn adopt(
-        &mut self,
-        now: Instant,
-        set: SetId,
-        core: &impl Consensus,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(crate) fn adopt(&mut self, now: Instant, set: SetId, core: &Engine, actions: &mut Vec<Action>) {
         self.machine.adopt(now, set);
         self.record.identity.claim = self.machine.announcement().claim;
         tracing::info!(%set, "this directory joins the replica set");
@@ -200,13 +194,7 @@ impl IdentityState {
     }
 
     /// The directory forgets its set, and joins this one.
-    pub(crate) fn leave_for(
-        &mut self,
-        now: Instant,
-        set: SetId,
-        core: &impl Consensus,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(crate) fn leave_for(&mut self, now: Instant, set: SetId, core: &Engine, actions: &mut Vec<Action>) {
         let is_provisional = self.record.is_provisional;
         self.record = self.record.identity.into();
         self.record.is_provisional = is_provisional;
@@ -241,7 +229,7 @@ impl IdentityState {
 
     /// Records the founders that this directory has met, or that others have, until it has voted. A founder that has run may have
     /// made a history while this one was cut off, and a wiped one has to be told so [V7-54].
-    pub(crate) fn note_founders(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) {
+    pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
             let (heard, stated) = self.machine.founders_met();
             let all = self.founders_met() | heard | stated;
@@ -262,7 +250,7 @@ impl IdentityState {
     }
 
     /// Whether a directory in doubt may found a set, judged by its own past and by the statements of the listed members [V7-54].
-    pub(crate) fn founding(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) -> Founding {
+    pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
             && (stated == Founding::ListsDiffer || self.machine.has_met_history())
@@ -289,7 +277,7 @@ impl IdentityState {
     }
 
     /// This replica's statement of its current configuration and history.
-    pub(crate) fn statement(&self, core: &impl Consensus, history: &History) -> Statement {
+    pub(crate) fn statement(&self, core: &Engine, history: &History) -> Statement {
         let (mut statement, past) = (Statement::default(), &self.record.past);
         statement.incarnation = self.machine.announcement().incarnation;
         statement.configuration = self.configuration.number;
@@ -306,7 +294,7 @@ impl IdentityState {
     }
 
     /// The header of a message that says nothing about votes.
-    pub(crate) fn header(&self, core: &impl Consensus) -> Header {
+    pub(crate) fn header(&self, core: &Engine) -> Header {
         Header::new(core.version(), self.record.identity.member, Decree::ZERO, 0, Ballot::EMPTY)
     }
 
@@ -332,7 +320,7 @@ impl IdentityState {
     }
 
     /// Records and announces what a turn of the engine has changed, before any vote of that turn is logged or sent.
-    pub(crate) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
+    pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
         is_due.then(|| self.remember_releases());
         let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
         let has_own_list = !self.has_other_list_for(number);
@@ -390,12 +378,7 @@ impl IdentityState {
     }
 
     /// Records that the engine has entered this configuration.
-    pub(crate) fn enter(
-        &mut self,
-        core: &impl Consensus,
-        configuration: &Configuration,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(crate) fn enter(&mut self, core: &Engine, configuration: &Configuration, actions: &mut Vec<Action>) {
         let (nodes, own) = (&configuration.members.nodes, self.record.identity.member);
         self.configuration = configuration.clone();
         self.machine.enter(configuration);
@@ -423,7 +406,7 @@ impl IdentityState {
     pub(crate) fn step(
         &mut self,
         now: Instant,
-        core: &impl Consensus,
+        core: &Engine,
         environment: &dyn Environment,
     ) -> Option<Action> {
         if self.writing.is_some() {
@@ -444,7 +427,7 @@ impl IdentityState {
         Some(Action::StoreIdentity)
     }
 
-    fn ask(&self, core: &impl Consensus) -> Action {
+    fn ask(&self, core: &Engine) -> Action {
         let (status, own) = (core.status(), self.record.identity.member);
         let accepted = status.accepted;
         let header = Header::new(status.version, own, accepted.decree, status.configuration, accepted.ballot);
@@ -467,7 +450,7 @@ impl IdentityState {
     }
 
     /// Gives the network the current identity and statement.
-    pub(crate) fn announce(&mut self, core: &impl Consensus) -> Action {
+    pub(crate) fn announce(&mut self, core: &Engine) -> Action {
         self.announced = (core.is_primary(), self.files.current_checkpoint());
         let statement = self.statement(core, &self.history.lock());
         self.machine.set_standing(self.generations.standing());

@@ -4,9 +4,9 @@
 
 use std::{io, mem};
 
-use crate::engine::{Consensus, Limits};
+use crate::engine::{Limits, Recovered};
 use crate::files::Files;
-use crate::format::Repairs;
+use crate::format::{Promise, Repairs};
 use crate::node::Action;
 use crate::types::Position;
 
@@ -68,7 +68,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    pub(crate) fn new(return_mark: Option<Position>, limits: Limits) -> Marks {
+    pub(crate) fn new(recovered: &Recovered, limits: Limits) -> Marks {
+        let return_mark = recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some());
         Marks { return_mark, limits, ..Marks::default() }
     }
 
@@ -109,10 +110,9 @@ impl Marks {
     }
 
     /// Orders the marks that record the engine's standing. They must be written before any learned record, and before the replica votes.
-    pub(crate) fn update(&mut self, core: &impl Consensus) {
-        let mark = core.return_mark();
+    pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
         let has_ended = mark.is_none() && self.return_mark.is_some();
-        if has_ended || (self.is_vouched && !core.must_relearn()) {
+        if has_ended || (self.is_vouched && !must_relearn) {
             self.order(Mark::ForgetVouch);
             (self.is_vouched, self.has_used_word) = (false, true);
         }
@@ -120,7 +120,7 @@ impl Marks {
             self.order(Mark::Returning(mark));
             self.return_mark = mark;
         }
-        if !self.has_relearned && !core.must_relearn() {
+        if !self.has_relearned && !must_relearn {
             self.order(Mark::Relearned);
             self.has_relearned = true;
         }

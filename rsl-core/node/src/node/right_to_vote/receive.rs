@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::generations::Held;
 use super::identity::view;
 use super::summaries::MAX_CHECKSUMS;
-use crate::engine::{Caller, ConnectionId, Consensus, Destination, Direction, Event, Origin};
+use crate::engine::{Caller, ConnectionId, Destination, Direction, Event, Origin};
 use crate::format::Repairs;
 use crate::node::context::Context;
 use crate::node::member::Member;
@@ -77,7 +77,7 @@ struct Arrival<'a> {
 impl Member {
     pub(crate) fn receive(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         from: Origin,
         message: Message,
@@ -187,7 +187,7 @@ impl Member {
     /// Records an answer. Even a message that a later check refuses shows that the member's connection delivers.
     fn note_answer(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         message: &Message,
         announcement: Option<&Announcement>,
@@ -212,7 +212,7 @@ impl Member {
     /// Whether a directory without a set may process this message. It adopts the sender's set before it accepts any record [V7-45].
     fn may_take_from(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         now: Instant,
         arrival: &Arrival<'_>,
         message: &Message,
@@ -233,7 +233,7 @@ impl Member {
     /// Compares the sender's history with that of this replica. `checksums` are those of a summary [V7-47].
     fn hear_history(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         now: Instant,
         arrival: &Arrival<'_>,
         statement: Option<&Statement>,
@@ -277,7 +277,7 @@ impl Member {
     /// of its log. Remembers `held`, which the sender has reported [V7-46].
     fn check_past(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         arrival: &Arrival<'_>,
         message: Option<&Message>,
         held: Option<Held>,
@@ -310,7 +310,7 @@ impl Member {
     /// Drops a message, and tells the sender why.
     fn refuse(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         arrival: &Arrival<'_>,
         message: &Message,
         refusal: Refusal,
@@ -346,7 +346,7 @@ impl Member {
     /// Sends the result of the check, if the sender's release knows reminders.
     fn remind(
         &self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         arrival: &Arrival<'_>,
         refusal: Option<Refusal>,
         actions: &mut Vec<Action>,
@@ -384,7 +384,7 @@ impl Member {
     /// Handles a message that is meant for the node, and that the engine never sees.
     fn take_parcel(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         arrival: &Arrival<'_>,
         mut message: Named,
@@ -434,13 +434,7 @@ impl Member {
     }
 
     /// Handles the result of another member's check of this replica.
-    fn take_reminder(
-        &mut self,
-        cx: &mut Context<impl Consensus>,
-        now: Instant,
-        arrival: &Arrival<'_>,
-        reminder: &Reminder,
-    ) {
+    fn take_reminder(&mut self, cx: &mut Context, now: Instant, arrival: &Arrival<'_>, reminder: &Reminder) {
         self.hear_history(cx, now, arrival, reminder.statement.as_ref(), Vec::new());
         let (member, identity) = (arrival.member, &mut self.identity);
         let theirs = reminder.statement.map_or(0, |stated| stated.configuration);
@@ -472,7 +466,7 @@ impl Member {
 
     fn take_message(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         arrival: &Arrival<'_>,
         message: Message,
@@ -509,7 +503,7 @@ impl Member {
     }
 
     /// Has the engine answer a plain status query. The sender's id is removed, so that the engine does not take it for a member.
-    fn answer_only(&mut self, cx: &mut Context<impl Consensus>, from: Origin, message: &Message) {
+    fn answer_only(&mut self, cx: &mut Context, from: Origin, message: &Message) {
         if message.kind() == Kind::StatusQuery {
             let message = Message::StatusQuery(Header { member: MemberId::EMPTY, ..*message.header() });
             cx.events.push(Event::Message { from, message });

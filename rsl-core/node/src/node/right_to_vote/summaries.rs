@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use super::differences::{Decrees, Difference, Differences, Finding};
 use super::identity::IdentityState;
-use crate::engine::{Consensus, Destination, Event, Role};
+use crate::engine::{Destination, Engine, Event, Role};
 use crate::format::Subject;
 use crate::node::Action;
-use crate::node::context::Context;
-use crate::node::duties::Turn;
+use crate::node::context::{Context, Turn};
 use crate::node::peers::{Links, probe};
 use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::{Named, Summary};
@@ -69,7 +68,7 @@ impl Summaries {
         self.findings.iter().any(|finding| finding.subject == Subject::Requests && finding.is_unready())
     }
 
-    pub(crate) fn take(&mut self, cx: &mut Context<impl Consensus>, member: MemberId, summary: Summary) {
+    pub(crate) fn take(&mut self, cx: &mut Context, member: MemberId, summary: Summary) {
         let (own, mut addresses) = (cx.settings.engine.member, cx.state.client_addresses.lock());
         addresses.retain(|known, _| *known != member && (*known == own || cx.members.contains(*known)));
         // The address is copied, because a slice would keep the whole receive buffer alive.
@@ -87,7 +86,7 @@ impl Summaries {
     }
 
     /// Finds the decree that the next summaries name as held. `is_logged`: every record is durable.
-    pub(crate) fn update_held(&mut self, core: &impl Consensus, is_logged: bool) {
+    pub(crate) fn update_held(&mut self, core: &Engine, is_logged: bool) {
         if core.must_relearn() {
             self.held = Decree::ZERO;
         } else if is_logged {
@@ -100,7 +99,7 @@ impl Summaries {
     /// and probes the members that have not answered lately on an open connection.
     pub(crate) fn send(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         (identity, links): (&IdentityState, &mut Links),
         turn: Turn<'_>,
         wants_checkpoint: Option<Decree>,
@@ -148,7 +147,7 @@ impl Summaries {
     /// Adds differences in the histories to the service's `findings`, reports all, and stops this replica if it differs from a majority.
     pub(crate) fn judge(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         identity: &mut IdentityState,
         now: Instant,
         mut findings: Vec<Finding>,

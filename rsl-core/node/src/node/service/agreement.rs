@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::Service;
 use super::recording::digest_kind;
 use super::rollout::offers_checkpoints;
-use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::shared::{Applied, MIN_DIGEST_PAUSE};
@@ -27,14 +26,14 @@ pub(super) enum Confirmation {
 }
 
 /// Whether this member's build has a higher version than the set.
-fn is_newer(cx: &Context<impl Consensus>, applied: &Applied) -> bool {
+fn is_newer(cx: &Context, applied: &Applied) -> bool {
     Some(applied.rules.version) < cx.state.service.traits.get().map(|traits| traits.version)
 }
 
 impl Service {
     /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a later
     /// digest. A member that has left a digest out needs another one to be confirmed, and asks for it once it has the time.
-    pub(super) fn wanted_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Decree> {
+    pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.reproduced()?;
         // An upgrade waits for this member's confirmation, and under load the digest for its start has come too early for that.
         let unconfirmed = match self.confirmation {
@@ -49,12 +48,7 @@ impl Service {
     }
 
     /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.
-    pub(super) fn watch_confirmation(
-        &mut self,
-        cx: &Context<impl Consensus>,
-        peers: Peers<'_>,
-        now: Instant,
-    ) {
+    pub(super) fn watch_confirmation(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let shared = &cx.state.service;
         let (reproduced, changed_at) = {
             let applied = shared.applied.lock();
@@ -94,7 +88,7 @@ impl Service {
     }
 
     /// Why a rolling upgrade must not continue with the next member.
-    pub(crate) fn awaited_confirmation(&self, cx: &Context<impl Consensus>) -> Option<String> {
+    pub(crate) fn awaited_confirmation(&self, cx: &Context) -> Option<String> {
         (self.is_unconfirmed && is_newer(cx, &cx.state.service.applied.lock())).then(|| {
             "its build is newer than the set, and has yet to reproduce an agreed digest of the state \
              (see docs/RECOVERY.md#a-state-contradicts-the-log)"
@@ -103,7 +97,7 @@ impl Service {
     }
 
     /// Records whether a checkpoint has failed at all members from which a primary could copy it, so that a waiting caller can give up.
-    pub(super) fn note_failed_saves(&self, cx: &Context<impl Consensus>) {
+    pub(super) fn note_failed_saves(&self, cx: &Context) {
         let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let reports = reports.filter(|(_, report)| offers_checkpoints(report));
         let failures: Option<Vec<_>> =

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use super::Service;
 use super::recording::digest_kind;
-use crate::engine::Consensus;
 use crate::format::Subject;
 use crate::node::context::Context;
 use crate::node::right_to_vote::differences::{Decrees, Difference, Differences, Finding, MAJORITY_TIMEOUT};
@@ -124,7 +123,7 @@ impl Comparison {
 
 impl Service {
     /// The most serious difference in the answers, and the most serious one in the states.
-    pub(crate) fn compare(&mut self, cx: &Context<impl Consensus>, now: Instant) -> Vec<Finding> {
+    pub(crate) fn compare(&mut self, cx: &Context, now: Instant) -> Vec<Finding> {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get().filter(|_| !cx.state.progress.lacks_state()) else {
             return Vec::new();

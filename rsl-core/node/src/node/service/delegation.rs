@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Service;
 use super::recording::digest_kind;
 use super::rest::{ROUTINE_PAUSE, Rest};
-use crate::engine::{Consensus, Event};
+use crate::engine::Event;
 use crate::node::context::Context;
 use crate::shared::{Applied, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 use crate::types::{Decree, Instant, RareBranch};
@@ -43,7 +43,7 @@ impl Delegation {
     }
 
     /// Makes this member take the next digest itself.
-    pub(super) fn suspend(&mut self, cx: &Context<impl Consensus>) {
+    pub(super) fn suspend(&mut self, cx: &Context) {
         self.ordered_after = Some(cx.core.accepted());
         cx.state.service.may_delegate.store(false, Ordering::Relaxed);
     }
@@ -61,7 +61,7 @@ fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize
 
 impl Service {
     /// The other voters that are sound, and run the same build as this member.
-    fn delegates(&self, cx: &Context<impl Consensus>) -> Vec<&ServiceReport> {
+    fn delegates(&self, cx: &Context) -> Vec<&ServiceReport> {
         let is_able = |report: &&ServiceReport| {
             report.digest_took.is_some()
                 && digest_kind(report) == cx.state.service.digest_kind()
@@ -74,7 +74,7 @@ impl Service {
     }
 
     /// Whether something waits for this member's own digest, or its state is in doubt.
-    fn needs_own_digest(&self, cx: &Context<impl Consensus>, applied: &Applied) -> bool {
+    fn needs_own_digest(&self, cx: &Context, applied: &Applied) -> bool {
         let agreement = &applied.agreement;
         let is_upgrading = agreement.kind.is_none_or(|kind| kind.version != applied.rules.version);
         let has_choice = self.judging.wanted_digest().is_some()
@@ -95,7 +95,7 @@ impl Service {
     }
 
     /// Decides whether this member would delegate the next digest as primary, and whether it has to make up for the last one.
-    pub(super) fn watch_delegation(&mut self, cx: &mut Context<impl Consensus>, now: Instant) {
+    pub(super) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
         let newest_own = applied.digests.back().map(|(decree, _)| *decree);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::Service;
 use super::rest::ROUTINE_PAUSE;
-use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::replicated::{Kind, Time};
@@ -50,13 +49,13 @@ impl Leading {
     }
 }
 
-fn others(cx: &Context<impl Consensus>) -> impl Iterator<Item = MemberId> {
+fn others(cx: &Context) -> impl Iterator<Item = MemberId> {
     cx.members.nodes.iter().map(|node| node.id).filter(|member| *member != cx.settings.engine.member)
 }
 
 impl Service {
     /// Publishes whether all members know idempotency keys and named positions. A member that is down counts with its last known release [V7-62].
-    pub(super) fn watch_releases(&self, cx: &Context<impl Consensus>, peers: Peers<'_>) {
+    pub(super) fn watch_releases(&self, cx: &Context, peers: Peers<'_>) {
         let has_keys = || others(cx).map(|member| peers.has_feature(member, Announcement::KEYS));
         let all_have = !cx.members.nodes.is_empty() && has_keys().all(|has| has == Some(true));
         cx.state.service.knows_keys.store(all_have, Ordering::Release);
@@ -65,7 +64,7 @@ impl Service {
         cx.state.service.has_earlier_release.store(others(cx).any(is_earlier), Ordering::Relaxed);
     }
 
-    pub(super) fn watch_versions(&mut self, cx: &Context<impl Consensus>, peers: Peers<'_>) {
+    pub(super) fn watch_versions(&mut self, cx: &Context, peers: Peers<'_>) {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get() else { return };
         let version_of = |member| match self.report_of(member) {
@@ -115,7 +114,7 @@ impl Service {
     }
 
     /// Submits the library's requests that are due. Runs in every turn, so that a new primary raises the version at once.
-    pub(super) fn submit_own_requests(&mut self, cx: &Context<impl Consensus>, now: Instant) {
+    pub(super) fn submit_own_requests(&mut self, cx: &Context, now: Instant) {
         if let Some(version) = self.leading.higher_version
             && now >= self.leading.version_at
             && self.submit_own(cx, Kind::Version(version), None).is_ok()
@@ -140,7 +139,7 @@ impl Service {
         }
     }
 
-    fn submit_check(&mut self, cx: &Context<impl Consensus>, now: Instant, is_demanded: bool) {
+    fn submit_check(&mut self, cx: &Context, now: Instant, is_demanded: bool) {
         let before = cx.state.service.applied.lock().ended_check;
         if self.submit_own(cx, Kind::Check { is_demanded }, None).is_ok() {
             let leading = &mut self.leading;
@@ -151,23 +150,14 @@ impl Service {
         }
     }
 
-    fn submit_own(
-        &self,
-        cx: &Context<impl Consensus>,
-        kind: Kind,
-        time: Option<Time>,
-    ) -> Result<(), crate::Refused> {
+    fn submit_own(&self, cx: &Context, kind: Kind, time: Option<Time>) -> Result<(), crate::Refused> {
         if !cx.state.admission.is_open() {
             return Err(crate::Refused::NotPrimary);
         }
         cx.state.admission.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
     }
 
-    pub(super) fn demand_check(
-        &mut self,
-        cx: &Context<impl Consensus>,
-        peers: Peers<'_>,
-    ) -> Result<(), String> {
+    pub(super) fn demand_check(&mut self, cx: &Context, peers: Peers<'_>) -> Result<(), String> {
         if !cx.state.service.traits.get().is_some_and(|traits| traits.has_digest) {
             return Err("its application offers no digest".to_owned());
         } else if let Some(member) =
@@ -180,7 +170,7 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn reset_time(&self, cx: &Context<impl Consensus>, now: Instant) -> Result<(), String> {
+    pub(super) fn reset_time(&self, cx: &Context, now: Instant) -> Result<(), String> {
         let shared = &cx.state.service;
         if !shared.has_time() {
             return Err("its application keeps no time".to_owned());

@@ -39,12 +39,11 @@ use self::rest::Rest;
 use self::rollout::Rollout;
 use self::time::Skew;
 use self::verdict::Judging;
-use super::context::Context;
-use super::duties::{NO_SERVICE, Turn};
+use super::context::{Context, Turn};
 use super::peers::Peers;
 use super::right_to_vote::{MAX_CHECKSUMS, REPEAT_INTERVAL};
 use super::{Action, Environment};
-use crate::engine::{ConnectionId, Consensus, Destination, Direction, Origin, StopReason};
+use crate::engine::{ConnectionId, Destination, Direction, Origin, StopReason};
 use crate::format::{MAX_SKIPS, Subject};
 use crate::replicated::Time;
 use crate::shared::{Applied, MAX_DIGESTS, Offset, SAMPLE_PARTS};
@@ -52,6 +51,9 @@ use crate::start::Started;
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::admin::Findings;
 use crate::wire::{Named, ServiceReport, StateReport};
+
+/// The refusal of an order that needs a `Replicated`.
+pub(super) const NO_SERVICE: &str = "its service does not run on `Replicated`";
 
 /// A report counts for this long.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
@@ -193,7 +195,7 @@ impl Service {
     /// rely on these answers, because an answer on the caller's own connection shows who sends it.
     pub(super) fn take_report(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         now: Instant,
         (from, member, is_peer): (Origin, MemberId, bool),
         report: ServiceReport,
@@ -241,7 +243,7 @@ impl Service {
     /// Acts on the received reports, and sends this replica's reports. Returns the reason if the replica has to restart.
     pub(super) fn watch(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         peers: Peers<'_>,
         turn: Turn<'_>,
         actions: &mut Vec<Action>,
@@ -273,13 +275,7 @@ impl Service {
         restart
     }
 
-    fn find_present(
-        &mut self,
-        cx: &Context<impl Consensus>,
-        peers: Peers<'_>,
-        now: Instant,
-        environment: &dyn Environment,
-    ) {
+    fn find_present(&mut self, cx: &Context, peers: Peers<'_>, now: Instant, environment: &dyn Environment) {
         let (members, links) = (&cx.members, peers.links);
         self.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
         self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < REPORT_LIFETIME);
@@ -298,7 +294,7 @@ impl Service {
     /// sends one to each other process for which there is news.
     fn send_reports(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         peers: Peers<'_>,
         now: Instant,
         is_periodic: bool,
@@ -363,7 +359,7 @@ impl Service {
     /// The report of this replica, for another member or for a tool.
     fn report(
         &self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         peers: Peers<'_>,
         now: Instant,
         receiver: Option<MemberId>,
@@ -402,7 +398,7 @@ impl Service {
         report
     }
 
-    fn state_report(&self, cx: &Context<impl Consensus>, applied: &Applied) -> StateReport {
+    fn state_report(&self, cx: &Context, applied: &Applied) -> StateReport {
         let (agreement, kind) = (&applied.agreement, applied.agreement.kind.unwrap_or_default());
         StateReport {
             set_version: applied.rules.version,
@@ -422,7 +418,7 @@ impl Service {
     /// Carries out or begins an operator's order.
     pub(crate) fn take_order(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         peers: Peers<'_>,
         now: Instant,
         order: Order,
@@ -442,13 +438,7 @@ impl Service {
     }
 
     /// What `rsl check` asks for.
-    pub(crate) fn add_findings(
-        &self,
-        cx: &Context<impl Consensus>,
-        peers: Peers<'_>,
-        now: Instant,
-        findings: &mut Findings,
-    ) {
+    pub(crate) fn add_findings(&self, cx: &Context, peers: Peers<'_>, now: Instant, findings: &mut Findings) {
         let shared = &cx.state.service;
         findings.service = shared.is_on().then(|| self.report(cx, peers, now, None));
         findings.has_digest = shared.traits.get().is_some_and(|traits| traits.has_digest);
@@ -463,12 +453,7 @@ impl Service {
     }
 
     /// `None` unless the application is a `Replicated`.
-    pub(crate) fn status(
-        &self,
-        cx: &Context<impl Consensus>,
-        peers: Peers<'_>,
-        now: Instant,
-    ) -> Option<ServiceStatus> {
+    pub(crate) fn status(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Option<ServiceStatus> {
         let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
         let (skew, time_ahead) = self.skew(cx, now).unzip();
         Some(ServiceStatus {

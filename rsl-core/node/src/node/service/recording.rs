@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::Service;
-use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::replicated::Kind;
 use crate::shared::{Applied, Basis, DigestKind, DigestRecord};
@@ -104,7 +103,7 @@ impl Voters<'_> {
 
 impl Service {
     /// The record that the log lacks, if any.
-    pub(super) fn due_record(&self, cx: &Context<impl Consensus>, applied: &Applied) -> Option<Kind> {
+    pub(super) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
         let (own, own_state) = (cx.settings.engine.member, self.state_report(cx, applied));
         let ids = || cx.members.voters().map(|node| node.id);
         let majority = ids().count() / 2 + 1;

@@ -8,7 +8,7 @@
 use std::mem;
 
 use super::Service;
-use crate::engine::{Apply, Command, Consensus, Event, Request, RequestToken, StopReason};
+use crate::engine::{Apply, Command, Event, Request, RequestToken, StopReason};
 use crate::format::{Repair, Repairs, Subject};
 use crate::node::context::Context;
 use crate::node::peers::Peers;
@@ -68,7 +68,7 @@ impl Service {
 
     pub(super) fn take_state(
         &mut self,
-        cx: &Context<impl Consensus>,
+        cx: &Context,
         peers: Peers<'_>,
         source: MemberId,
     ) -> Result<(), String> {
@@ -90,14 +90,14 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn begin_taking_state(&mut self, cx: &Context<impl Consensus>, source: MemberId) {
+    pub(super) fn begin_taking_state(&mut self, cx: &Context, source: MemberId) {
         tracing::warn!(%source, "an operator has this replica give up its state, and take that of another member");
         cx.state.service.repairs.lock().pending = Some(Repair::TakeState(source));
         self.repairing.has_order = true;
     }
 
     /// Restarts on the member's own state, which an operator has chosen after all. The source of the copy may be gone for good.
-    pub(super) fn withdraw_taking_state(&mut self, cx: &Context<impl Consensus>) -> Result<(), String> {
+    pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
         let order =
             cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
         self.repairing.has_order |= order.is_some();
@@ -109,10 +109,7 @@ impl Service {
     }
 
     /// The command that this replica waits to skip, and the members that have not yet reported the same wait.
-    pub(super) fn awaited_skip(
-        &self,
-        cx: &Context<impl Consensus>,
-    ) -> Option<(CommandPosition, Vec<MemberId>)> {
+    pub(super) fn awaited_skip(&self, cx: &Context) -> Option<(CommandPosition, Vec<MemberId>)> {
         let pending =
             cx.state.service.repairs.lock().pending.clone().filter(|_| cx.state.progress.lacks_state());
         let Some(Repair::Skip { position, without }) = pending else { return None };
@@ -130,7 +127,7 @@ impl Service {
     }
 
     /// What a repair waits for while the application has no state.
-    pub(crate) fn awaited_repair(&self, cx: &Context<impl Consensus>) -> Option<String> {
+    pub(crate) fn awaited_repair(&self, cx: &Context) -> Option<String> {
         if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) {
             return Some(
                 "it needs the state of another member, and all that have one run a newer build: upgrade this member too, or roll one \
@@ -161,7 +158,7 @@ impl Service {
     }
 
     /// Reads the skips and records in a committed vote, before the application gets any decree of the same turn.
-    pub(crate) fn read_ahead(&mut self, cx: &mut Context<impl Consensus>, vote: &Vote) {
+    pub(crate) fn read_ahead(&mut self, cx: &mut Context, vote: &Vote) {
         if cx.state.service.read_ahead(vote) {
             // The repairs file gets the skip before the log proves it committed, so no replay executes the command.
             self.store_repairs(cx);
@@ -170,7 +167,7 @@ impl Service {
     }
 
     /// Makes execution lag while votes are fetched, because a skip that this member has missed follows soon after its command.
-    pub(crate) fn hold_execution(&mut self, cx: &Context<impl Consensus>, actions: &mut Vec<Action>) {
+    pub(crate) fn hold_execution(&mut self, cx: &Context, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
         if mem::replace(&mut self.repairing.reads_ahead, is_fetching) != is_fetching {
             cx.state.order.lock().set_reading_ahead(is_fetching);
@@ -180,11 +177,7 @@ impl Service {
 
     /// Filters the engine's work for the application in a term without a state, in which the primary only proposes the skip. Returns
     /// whether `apply` must be dropped.
-    pub(crate) fn leads_without_state(
-        &mut self,
-        cx: &mut Context<impl Consensus>,
-        apply: &mut Apply,
-    ) -> bool {
+    pub(crate) fn leads_without_state(&mut self, cx: &mut Context, apply: &mut Apply) -> bool {
         match apply {
             Apply::Status { is_primary: true }
                 if self.repairing.counts && cx.state.progress.lacks_state() =>
@@ -209,7 +202,7 @@ impl Service {
         }
     }
 
-    fn store_repairs(&mut self, cx: &mut Context<impl Consensus>) {
+    fn store_repairs(&mut self, cx: &mut Context) {
         let repairs = cx.state.service.repairs.lock();
         if *repairs != self.repairing.written {
             self.repairing.written = repairs.clone();
@@ -218,13 +211,13 @@ impl Service {
     }
 
     /// The command that all members wait to skip.
-    pub(crate) fn agreed_skip(&self, cx: &Context<impl Consensus>) -> Option<CommandPosition> {
+    pub(crate) fn agreed_skip(&self, cx: &Context) -> Option<CommandPosition> {
         let (position, missing) = self.awaited_skip(cx)?;
         (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
     }
 
     /// A member that waits for the state of one member turns to another one that the operator has chosen since.
-    fn follow_choice(&self, cx: &Context<impl Consensus>) {
+    fn follow_choice(&self, cx: &Context) {
         if let Some(Repair::TakeState(source)) = &mut cx.state.service.repairs.lock().pending
             && cx.state.progress.lacks_state()
             && let Some(chosen) = self
@@ -239,7 +232,7 @@ impl Service {
     /// Returns the reason if the replica has to restart.
     pub(super) fn watch_repairs(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         now: Instant,
         is_periodic: bool,
     ) -> Option<StopReason> {

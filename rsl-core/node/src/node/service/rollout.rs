@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use super::Service;
-use crate::engine::{Consensus, Event};
+use crate::engine::Event;
 use crate::node::context::Context;
 use crate::types::MemberId;
 use crate::wire::{LogRange, ServiceReport};
@@ -22,7 +22,7 @@ pub(super) fn offers_checkpoints(report: &ServiceReport) -> bool {
 }
 
 impl Service {
-    pub(super) fn watch_rollout(&mut self, cx: &mut Context<impl Consensus>) {
+    pub(super) fn watch_rollout(&mut self, cx: &mut Context) {
         let Some(own) = cx.state.service.traits.get().map(|traits| traits.version) else { return };
         cx.files.keep_way_back(cx.state.service.way_back());
         let offered = cx.files.offered();
@@ -41,7 +41,7 @@ impl Service {
     }
 
     /// Whether this build can load the state of a member, as far as that is known. A build that is too old for the set tries, and ends.
-    pub(crate) fn can_load_state_of(&self, cx: &Context<impl Consensus>, member: MemberId) -> bool {
+    pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
         self.report_of(member).is_none_or(|report| {
             report.state.as_ref().is_none_or(|state| report.version <= own.max(state.set_version))
@@ -49,7 +49,7 @@ impl Service {
     }
 
     /// Whether only newer builds could give this member a state.
-    pub(super) fn has_only_newer_sources(&self, cx: &Context<impl Consensus>) -> bool {
+    pub(super) fn has_only_newer_sources(&self, cx: &Context) -> bool {
         let is_sound = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_sound);
         let mut sources = self.present.iter().filter(is_sound).peekable();
         sources.peek().is_some() && !sources.any(|member| self.can_load_state_of(cx, *member))

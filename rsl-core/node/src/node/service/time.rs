@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::Service;
-use crate::engine::Consensus;
 use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::replicated::Time;
@@ -31,7 +30,7 @@ fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
 }
 
 impl Service {
-    pub(super) fn watch_clocks(&mut self, cx: &mut Context<impl Consensus>, peers: Peers<'_>, now: Instant) {
+    pub(super) fn watch_clocks(&mut self, cx: &mut Context, peers: Peers<'_>, now: Instant) {
         let (own, heard) = (cx.settings.engine.member, &self.heard);
         let voters = || cx.members.voters().map(|node| node.id);
         // An earlier release reports no clock, so it counts as having this replica's clock.
@@ -62,7 +61,7 @@ impl Service {
 
     /// By how many seconds this machine's clock is ahead of the majority's, and how far the time of the set is ahead. `None` if the
     /// application keeps no time, or too few clocks are known.
-    pub(super) fn skew(&self, cx: &Context<impl Consensus>, now: Instant) -> Option<(f64, Duration)> {
+    pub(super) fn skew(&self, cx: &Context, now: Instant) -> Option<(f64, Duration)> {
         let (shared, own) = (&cx.state.service, self.clock.shows(now));
         let clock = *shared.clock.lock();
         let reached = clock.filter(|_| shared.has_time())?.reached(own, now);
@@ -71,7 +70,7 @@ impl Service {
         Some((skew, after(shared.applied.lock().time, reached)))
     }
 
-    pub(super) fn is_time_ahead(&self, cx: &Context<impl Consensus>, now: Instant) -> bool {
+    pub(super) fn is_time_ahead(&self, cx: &Context, now: Instant) -> bool {
         self.skew(cx, now).is_some_and(|(_, ahead)| ahead > MAX_SKEW)
     }
 }

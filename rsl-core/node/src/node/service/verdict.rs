@@ -6,7 +6,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::Service;
-use crate::engine::{Command, Consensus, Event};
+use crate::engine::{Command, Event};
 use crate::format::Subject;
 use crate::node::context::Context;
 use crate::node::right_to_vote::differences::{Difference, Finding};
@@ -35,7 +35,7 @@ impl Judging {
 }
 
 impl Service {
-    pub(super) fn choose_state(&mut self, cx: &Context<impl Consensus>, now: Instant) -> Result<(), String> {
+    pub(super) fn choose_state(&mut self, cx: &Context, now: Instant) -> Result<(), String> {
         let (shared, own) = (&cx.state.service, cx.settings.engine.member);
         if shared.digest_kind().is_none() {
             return Err(
@@ -71,7 +71,7 @@ impl Service {
     }
 
     /// Tells the engine and the readers what the log says about the state, and carries out an operator's choice.
-    pub(super) fn watch_verdict(&mut self, cx: &mut Context<impl Consensus>, now: Instant) {
+    pub(super) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
         self.judging.choice.take_if(|(until, _)| now >= *until);
         let (verdict, to_save) = {
             let agreement = &mut cx.state.service.applied.lock().agreement;
@@ -103,14 +103,14 @@ impl Service {
     }
 
     /// Whether a state in memory has yet to be saved after this decree.
-    pub(super) fn lacks_checkpoint(&self, cx: &Context<impl Consensus>, decree: Decree) -> bool {
+    pub(super) fn lacks_checkpoint(&self, cx: &Context, decree: Decree) -> bool {
         let is_saved = decree <= cx.files.current_checkpoint().unwrap_or_default();
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }
 
     /// The member that is still chosen, if it has the digest of this decree and a state that this build can load. An old record alone must
     /// not make a member give up its state, because a new build may contradict it for another reason.
-    fn chosen_source(&self, cx: &Context<impl Consensus>, decree: Decree) -> Option<MemberId> {
+    fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
             self.report_of(*member).is_some_and(|report| {
                 report.state.as_ref().is_some_and(|state| state.is_chosen)
@@ -120,7 +120,7 @@ impl Service {
     }
 
     /// The verdict as the operator is told of it.
-    pub(crate) fn verdict_finding(&self, cx: &Context<impl Consensus>) -> Option<Finding> {
+    pub(crate) fn verdict_finding(&self, cx: &Context) -> Option<Finding> {
         let own = cx.state.service.traits.get().filter(|_| !cx.state.progress.lacks_state())?.version;
         let applied = cx.state.service.applied.lock();
         let (verdict, next_version) =

@@ -7,7 +7,7 @@ use super::Poll;
 use super::judge::{is_same, votes};
 use super::notes::Moment;
 use super::step::{Facts, Step, next_step};
-use crate::engine::{Command, Consensus, Event, PeerVote, Role};
+use crate::engine::{Command, Engine, Event, PeerVote, Role};
 use crate::node::context::Context;
 use crate::shared::Cookie;
 use crate::types::{Ballot, Instant, MemberId, MemberSet, Node, RareBranch};
@@ -45,7 +45,7 @@ pub(super) struct Word {
 
 impl Leading {
     /// Records each change of the members that goes to the engine, whoever has asked for it.
-    pub(super) fn note_change(&mut self, core: &impl Consensus, command: &Command) {
+    pub(super) fn note_change(&mut self, core: &Engine, command: &Command) {
         if let Command::ChangeConfiguration { token, .. } = command {
             self.proposed = Some(((core.reached().1, core.promised()), Cookie(token.0) == Cookie::OPERATOR));
         }
@@ -56,7 +56,7 @@ impl Leading {
         self.due_since.is_some() || self.confirming.is_some()
     }
 
-    pub(super) fn lead(&mut self, cx: &mut Context<impl Consensus>, poll: &Poll<'_>) -> Word {
+    pub(super) fn lead(&mut self, cx: &mut Context, poll: &Poll<'_>) -> Word {
         let Poll { now, status, lists, notes, .. } = *poll;
         // A new configuration has to elect a primary. The primary that proposed the operator's change skips the election delay.
         if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
@@ -98,7 +98,7 @@ impl Leading {
     /// Takes the next step to the offered or the recorded members, if it can. Returns what the wish waits for.
     fn take_step(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         poll: &Poll<'_>,
         offer: Option<&WishOffer>,
         due_since: Option<Moment>,

@@ -34,7 +34,7 @@ use self::wish::{Open, View};
 use super::Action;
 use super::context::Context;
 use super::peers::Peers;
-use crate::engine::{Command, Consensus, Destination, Event, Role, Status};
+use crate::engine::{Command, Destination, Event, Role, Status};
 use crate::types::{Configuration, Decree, Instant, MemberId, Node};
 use crate::wire::admin::Wanted;
 use crate::wire::{Announcement, Echo, MemberNote, Named, Obstacle, WishOffer};
@@ -204,21 +204,21 @@ impl Wishes {
     }
 
     /// The present members, and the recorded wish with what it waits for.
-    pub(crate) fn wanted(&self, cx: &Context<impl Consensus>, peers: Peers<'_>, now: Instant) -> Wanted {
+    pub(crate) fn wanted(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Wanted {
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
         let poll =
             Poll { now, own, status, lists: &self.lists, notes: &self.notes, peers, has_caller: false };
         self.lists.shown(Some(poll.obstacle()))
     }
 
-    pub(super) fn note_change(&mut self, cx: &Context<impl Consensus>, command: &Command) {
+    pub(super) fn note_change(&mut self, cx: &Context, command: &Command) {
         self.leading.note_change(&cx.core, command);
     }
 
     /// Sends this member's note to the others and, at the primary, takes the next step. `is_ready`: the set can count on this replica.
     pub(super) fn watch(
         &mut self,
-        cx: &mut Context<impl Consensus>,
+        cx: &mut Context,
         peers: Peers<'_>,
         now: Instant,
         is_ready: bool,
@@ -276,7 +276,7 @@ impl Wishes {
     }
 
     /// Asks for a checkpoint after the last list of members that only this library understands, so that a legacy program would replay none.
-    fn open_way_back(&mut self, cx: &mut Context<impl Consensus>, role: Role) {
+    fn open_way_back(&mut self, cx: &mut Context, role: Role) {
         let decree = self.plain_from.take_if(|_| matches!(role, Role::Primary | Role::Secondary));
         if let Some(decree) = decree.filter(|_| !cx.core.is_pipelining() && !cx.state.stored.is_on()) {
             cx.events.push(if role == Role::Primary {
@@ -290,13 +290,7 @@ impl Wishes {
 
     /// Gets this member a first checkpoint when a new member needs one. A secondary saves it. A primary copies it instead, because the
     /// primary's state may hold changes that are not replicated yet.
-    fn get_checkpoint(
-        &mut self,
-        cx: &mut Context<impl Consensus>,
-        now: Instant,
-        status: &Status,
-        is_awaited: bool,
-    ) {
+    fn get_checkpoint(&mut self, cx: &mut Context, now: Instant, status: &Status, is_awaited: bool) {
         let is_needed = (is_awaited || !self.blank.is_empty())
             && cx.files.current_checkpoint().is_none()
             && status.passed > Decree::ZERO;

@@ -1,0 +1,227 @@
+//! The input and output that every consensus core needs: requests, finished writes, and the state that other threads read.
+//!
+//! The engine's node and the legacy node share this part. It never calls the core. `effects.rs` has its other half.
+
+use std::sync::Arc;
+
+use super::log::{Appends, BatchDelay};
+use super::readiness::Lag;
+use super::right_to_vote::Marks;
+use super::{Action, NodeEvent, Observation};
+use crate::batch::Written;
+use crate::engine::{
+    Answer, CheckpointInfo, Command, Effect, Event, FetchOutcome, Limits, Output, Parameters, Question, Role,
+    SaveOutcome, Status, StopReason,
+};
+use crate::files::Files;
+use crate::shared::{NodeState, Taken};
+use crate::storage::LogWriteError;
+use crate::types::{Ballot, Decree, Instant, MemberId, ProtocolVersion};
+
+/// What other threads see of a core after its turn.
+pub(super) struct CoreState {
+    pub(super) role: Role,
+    pub(super) version: ProtocolVersion,
+    pub(super) promised: Ballot,
+    pub(super) passed: Decree,
+    pub(super) is_pipelining: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Dispatcher {
+    pub(super) own: MemberId,
+    pub(super) limits: Limits,
+    pub(super) state: Arc<NodeState>,
+    pub(super) files: Arc<Files>,
+    pub(super) appends: Appends,
+    pub(super) batch_delay: BatchDelay,
+    /// The first decree that the logs serve, as last reported to the engine.
+    serves_from: Option<Decree>,
+    /// The results of the core. Empty between turns, and kept to reuse its memory.
+    pub(super) output: Output,
+    /// The primary, as last reported to the driver. `None` before the first report.
+    pub(super) primary: Option<MemberId>,
+    /// The first member set is being written. Until it is durable, the engine would refuse votes, and the replica would then have to copy a
+    /// checkpoint. So messages wait in their sockets.
+    pub(super) is_persisting: bool,
+}
+
+impl Dispatcher {
+    pub(super) fn new(settings: &Parameters, state: &Arc<NodeState>, files: &Arc<Files>) -> Dispatcher {
+        Dispatcher {
+            own: settings.member,
+            limits: settings.limits,
+            state: Arc::clone(state),
+            files: Arc::clone(files),
+            appends: Appends::new(settings.limits),
+            batch_delay: BatchDelay::default(),
+            serves_from: None,
+            output: Output::default(),
+            primary: None,
+            is_persisting: false,
+        }
+    }
+
+    /// Lets other replicas copy the new checkpoint, if this event reports one [XFER-27].
+    pub(super) fn note_checkpoint(&self, event: &NodeEvent) {
+        if let NodeEvent::Engine(event) = event
+            && let Some(decree) = checkpoint_in(event)
+        {
+            self.files.set_checkpoint(decree);
+        }
+    }
+
+    /// Releases the messages that have waited for these batches. Returns whether more of the log has become durable.
+    pub(super) fn written(
+        &mut self,
+        written: Written,
+        marks: &mut Marks,
+        events: &mut Vec<Event>,
+        actions: &mut Vec<Action>,
+    ) -> bool {
+        if let Some((request, written)) = written.members {
+            self.is_persisting = false;
+            if written {
+                self.files.set_checkpoint(request.at);
+                *self.state.configuration.lock() = request.configuration.clone();
+            }
+            events.push(Event::MembersPersisted { members: request.configuration.members, written });
+        }
+        marks.written(written.marks);
+        let Some(through) = written.through else { return false };
+        let Some(released) = self.appends.written(through, &self.state.progress) else { return false };
+        self.batch_delay.written(written.took);
+        if self.state.stored.is_on() {
+            // The next decree may have waited for its vote to be durable.
+            actions.push(Action::Apply(Vec::new()));
+        }
+        actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
+        actions.push(Action::Flush);
+        events.push(Event::Appended { through });
+        true
+    }
+
+    /// Tells the engine where the served logs begin, because old logs are deleted in the background [XFER-54].
+    pub(super) fn note_served_logs(&mut self, events: &mut Vec<Event>) {
+        let first = self.state.stored.is_on().then(|| self.files.index().first_served()).flatten();
+        if std::mem::replace(&mut self.serves_from, first) != first {
+            events.splice(..0, first.map(Event::ServesFrom));
+        }
+    }
+
+    pub(super) fn add_requests(
+        &mut self,
+        now: Instant,
+        role: Role,
+        is_pipelining: bool,
+        events: &mut Vec<Event>,
+        actions: &mut Vec<Action>,
+    ) {
+        let admission = &self.state.admission;
+        self.batch_delay.set_pipelining(is_pipelining && role == Role::Primary);
+        let Taken { commands, forwards, since } = self.batch_delay.take(now, role, admission);
+        events.extend(commands.into_iter().map(Event::Command));
+        actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
+        if !forwards.is_empty() {
+            events.push(Event::Forward(forwards));
+        }
+    }
+
+    /// Publishes the result of a turn to other threads. The end of a lease is visible before any message of the turn is sent.
+    pub(super) fn publish(
+        &mut self,
+        now: Instant,
+        core: &CoreState,
+        lag: &mut Lag,
+        actions: &mut Vec<Action>,
+    ) {
+        let progress = &self.state.progress;
+        let was_primary = progress.is_leading();
+        let role = core.role;
+        let lease = self.output.lease.take();
+        if lease.is_some() {
+            // A reader that sees the lease has to see all that was chosen before it.
+            progress.set_passed(core.passed);
+        }
+        progress.set_lease(lease);
+        actions.extend(self.output.reads.take().map(|(last, decree)| Action::ReadIndex(last, decree)));
+        lag.note(now, progress.is_stable(), core.passed, progress.finished());
+        progress.set_version(core.version);
+        progress.set_pipelining(core.is_pipelining);
+        if progress.set_role(role) {
+            tracing::info!(?role, "role");
+            let own = self.own;
+            if was_primary && core.promised.member == own && self.primary == Some(own) {
+                // The replica has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
+                self.hint_primary(MemberId::EMPTY, actions);
+            }
+            actions.push(Action::Observe(Observation::Role(role)));
+        }
+    }
+
+    /// Publishes what the copy of a state depends on. `promised` is `None` while the directory may have lost promises.
+    pub(super) fn publish_for_copies(&self, promised: Option<Ballot>, status: impl FnOnce() -> Status) {
+        if self.state.offers_state() {
+            *self.state.stored.promised.lock() = promised;
+        }
+        if self.state.progress.lacks_state() {
+            *self.state.stored.accepted.lock() = status().accepted;
+        }
+    }
+
+    /// Accepts messages without asking the application, and returns the answers for the core, if it has asked. An acknowledgement is
+    /// then ready as soon as its record is durable.
+    pub(super) fn accept_messages(&mut self) -> Option<Vec<Event>> {
+        let mut answers = Vec::new();
+        self.output.effects.retain(|effect| {
+            let Effect::Ask { question, ask: Question::AcceptMessage { .. } } = effect else {
+                return true;
+            };
+            answers.push(Event::Answered { question: *question, answer: Answer::Accept(true) });
+            false
+        });
+        (!answers.is_empty()).then_some(answers)
+    }
+
+    /// After the core's last turn: aborts the requests that it has accepted, and drops its other effects [PROTO-168].
+    pub(super) fn end(&mut self, actions: &mut Vec<Action>) {
+        let applies = self.output.effects.drain(..).filter_map(|effect| match effect {
+            Effect::Apply(apply) => Some(apply),
+            _ => None,
+        });
+        actions.push(Action::Apply(applies.collect()));
+        self.give_back(actions);
+    }
+}
+
+/// The decree of the new checkpoint that this event reports.
+pub(super) const fn checkpoint_in(event: &Event) -> Option<Decree> {
+    match event {
+        Event::Saved(SaveOutcome::Done { decree, .. })
+        | Event::Command(Command::InstallCheckpoint(CheckpointInfo { decree, .. }))
+        | Event::FetchEnded { outcome: FetchOutcome::CheckpointCopied { decree, .. }, .. } => Some(*decree),
+        _ => None,
+    }
+}
+
+/// Whether the core needs the state of the connections together with this event.
+pub(super) const fn needs_links(event: &NodeEvent) -> bool {
+    matches!(
+        event,
+        NodeEvent::Resolved(..)
+            | NodeEvent::Engine(Event::Closed(_) | Event::HandOver(_) | Event::Traffic(_))
+    )
+}
+
+/// Reports a failed write, and returns the action that stops the replica.
+pub(super) fn log_failed(error: &LogWriteError) -> Action {
+    tracing::error!(%error, see = "docs/RECOVERY.md#a-disk-is-full", "the log cannot be written: the replica stops");
+    Action::Stop(StopReason::LogFailed(error.to_string()))
+}
+
+/// The events for the core's last turn: the waiting commands, whose callers need an answer, and the stop.
+pub(super) fn last_events(mut events: Vec<Event>, reason: &StopReason) -> Vec<Event> {
+    events.retain(|event| matches!(event, Event::Command(_)));
+    events.push(Event::Command(Command::Stop(reason.clone())));
+    events
+}

@@ -1,0 +1,322 @@
+//! The node for the model of the legacy library. Like that library, it has no identity, does not check senders or files, and offers
+//! nothing for `Replicated`. No service runs it.
+
+use std::any::TypeId;
+use std::mem;
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::dispatcher::{CoreState, Dispatcher, last_events, log_failed, needs_links};
+use super::effects::Rest;
+use super::readiness::{self, Absences, Lag};
+use super::reports::Reports;
+use super::right_to_vote::Marks;
+use super::wishes::Lists;
+use super::{Action, Environment, NodeEvent, NodeSettings, Sources, first_event, prepare, queries};
+use crate::changes::{Change, ChangeRefused};
+use crate::engine::{
+    Absence, Answer, Consensus, Direction, Effect, Engine, Event, Output, Parameters, PeerLink, Probe,
+    Question, Restart, Role, Status, StopReason, Unready,
+};
+use crate::shared::NodeState;
+use crate::start::Started;
+use crate::types::{Instant, MemberId, MemberSet, Position};
+use crate::wire::Message;
+use crate::wire::admin::{Edit, Findings, Wanted};
+
+/// The methods of [`Consensus`] that this node calls, as a trait object. So no driver is generic.
+pub(super) trait DynCore: Send {
+    fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output);
+    fn deadline(&self) -> Option<Instant>;
+    fn status(&self) -> Status;
+    fn is_primary(&self) -> bool;
+    fn return_mark(&self) -> Option<Position>;
+    fn must_relearn(&self) -> bool;
+    fn state(&self) -> CoreState;
+}
+
+impl<C: Consensus> DynCore for C {
+    fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
+        Consensus::handle(self, now, events, output);
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Consensus::deadline(self)
+    }
+
+    fn status(&self) -> Status {
+        Consensus::status(self)
+    }
+
+    fn is_primary(&self) -> bool {
+        Consensus::is_primary(self)
+    }
+
+    fn return_mark(&self) -> Option<Position> {
+        Consensus::return_mark(self)
+    }
+
+    fn must_relearn(&self) -> bool {
+        Consensus::must_relearn(self)
+    }
+
+    fn state(&self) -> CoreState {
+        let Status { promised, passed, .. } = Consensus::status(self);
+        CoreState {
+            role: self.role(),
+            version: self.version(),
+            promised,
+            passed,
+            is_pipelining: self.is_pipelining(),
+        }
+    }
+}
+
+/// The constructor of a consensus core other than the engine.
+#[derive(Clone, Copy, Debug)]
+pub struct OtherCore(fn(Parameters, Restart, u64, Instant) -> Box<dyn DynCore>);
+
+impl OtherCore {
+    /// `None` if `C` is the engine.
+    #[must_use]
+    pub fn of<C: Consensus + 'static>() -> Option<OtherCore> {
+        if TypeId::of::<C>() == TypeId::of::<Engine>() {
+            return None;
+        }
+        Some(OtherCore(|parameters, restart, seed, now| Box::new(C::open(parameters, restart, seed, now))))
+    }
+}
+
+/// One run of a replica around an [`OtherCore`]. [`ReplicaNode`](super::ReplicaNode) explains the methods of the same names.
+pub struct LegacyNode {
+    pub(super) core: Box<dyn DynCore>,
+    /// The state of the core after its last turn.
+    pub(super) core_state: CoreState,
+    settings: NodeSettings,
+    dispatcher: Dispatcher,
+    /// The events for the core's next turn.
+    events: Vec<Event>,
+    /// The next turn is due at once, and passes the state of the connections to the core.
+    wants_links: bool,
+    abstains_until: Instant,
+    marks: Marks,
+    absences: Absences,
+    lag: Lag,
+    reports: Reports,
+}
+
+impl LegacyNode {
+    pub(super) fn new<J>(
+        OtherCore(open): OtherCore,
+        mut settings: NodeSettings,
+        state: &Arc<NodeState>,
+        started: &mut Started<J>,
+        seed: u64,
+        now: Instant,
+    ) -> LegacyNode {
+        let restart = prepare(&mut settings, state, started);
+        let core = open(settings.engine.clone(), restart, seed, now);
+        LegacyNode {
+            core_state: core.state(),
+            core,
+            dispatcher: Dispatcher::new(&settings.engine, state, &started.files),
+            events: first_event(started).into_iter().collect(),
+            wants_links: false,
+            abstains_until: settings.abstains_until(now),
+            marks: Marks::new(&started.recovered, settings.engine.limits),
+            absences: Absences::new(&settings.engine),
+            lag: Lag::new(settings.engine.limits),
+            reports: Reports::default(),
+            settings,
+        }
+    }
+
+    pub(super) fn handle(&mut self, _: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
+        self.take(event, actions);
+        self.marks.hold(actions);
+    }
+
+    fn take(&mut self, event: NodeEvent, actions: &mut Vec<Action>) {
+        self.wants_links |= needs_links(&event);
+        self.dispatcher.note_checkpoint(&event);
+        match event {
+            NodeEvent::Packet(from, message, _) => self.events.push(Event::Message { from, message }),
+            NodeEvent::Engine(event) => self.events.push(event),
+            NodeEvent::Written(Ok(written)) => {
+                self.dispatcher.written(written, &mut self.marks, &mut self.events, actions);
+            }
+            NodeEvent::Written(Err(error)) => actions.push(log_failed(&error)),
+            _ => {}
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        if self.dispatcher.is_persisting {
+            return None;
+        }
+        let has_writes = self.marks.are_due() || self.dispatcher.appends.has_progress();
+        if has_writes || self.wants_links || !self.events.is_empty() {
+            return Some(Instant(0));
+        }
+        self.core.deadline().into_iter().chain(self.dispatcher.batch_delay.deadline()).min()
+    }
+
+    pub(super) fn turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
+        if self.dispatcher.is_persisting {
+            return environment.now();
+        }
+        let mut arrived = Vec::new();
+        environment.receive(&mut arrived);
+        let now = environment.now();
+        for event in arrived {
+            self.take(event, actions);
+        }
+        self.dispatcher.note_served_logs(&mut self.events);
+        let CoreState { role, is_pipelining, .. } = self.core_state;
+        self.dispatcher.add_requests(now, role, is_pipelining, &mut self.events, actions);
+        if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
+            self.events.push(Event::Links(environment.links()));
+        }
+
+        let events = mem::take(&mut self.events);
+        self.run_core(now, events);
+        while self.settings.accept_all_messages
+            && let Some(answers) = self.dispatcher.accept_messages()
+        {
+            self.run_core(now, answers);
+        }
+
+        self.dispatcher.publish(now, &self.core_state, &mut self.lag, actions);
+        self.marks.update(self.core.return_mark(), self.core.must_relearn());
+        if now >= self.absences.check_at() {
+            let unready = self.unready(now).filter(|_| self.core_state.role != Role::Inactive);
+            let Dispatcher { state, own, .. } = &self.dispatcher;
+            readiness::report(&mut self.absences, state, *own, &self.core.status(), unready, now);
+        }
+        self.order_effects(now, actions);
+        let promised = (!self.core.must_relearn()).then_some(self.core_state.promised);
+        self.dispatcher.publish_for_copies(promised, || self.core.status());
+        now
+    }
+
+    /// Answers the status queries of the learn port, and leaves all other events waiting [PROTO-171].
+    pub(super) fn paused_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let is_query = |event: &mut Event| matches!(event, Event::Message { from, .. } if from.direction == Direction::Learn);
+        let queries: Vec<Event> = self.events.extract_if(.., is_query).collect();
+        if !queries.is_empty() {
+            self.run_core(now, queries);
+            self.order_effects(now, actions);
+        }
+    }
+
+    pub(super) fn end(&mut self, now: Instant, reason: &StopReason, actions: &mut Vec<Action>) {
+        let events = last_events(mem::take(&mut self.events), reason);
+        self.run_core(now, events);
+        self.dispatcher.end(actions);
+    }
+
+    fn run_core(&mut self, now: Instant, events: Vec<Event>) {
+        self.core.handle(now, events, &mut self.dispatcher.output);
+        self.core_state = self.core.state();
+    }
+
+    fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let mut rest = Rest::default();
+        let role = self.core_state.role;
+        for effect in mem::take(&mut self.dispatcher.output.effects) {
+            match &effect {
+                Effect::Ask { question, ask: Question::CanBecomePrimary } if now < self.abstains_until => {
+                    self.events.push(Event::Answered { question: *question, answer: Answer::MayLead(None) });
+                    continue;
+                }
+                Effect::Peers(_) => self.wants_links = true,
+                Effect::Report(report) => self.reports.tell(now, report),
+                _ => {}
+            }
+            self.dispatcher.order_effect(now, effect, role, || self.core.status(), &mut rest, actions);
+        }
+        actions.push(Action::Flush);
+        self.dispatcher.order_rest(now, rest, &mut self.marks, actions);
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.dispatcher.appends.are_pending() || self.marks.are_unwritten()
+    }
+
+    pub(super) const fn holds_messages(&self) -> bool {
+        self.marks.are_unwritten()
+    }
+
+    pub(super) const fn takes_messages(&self) -> bool {
+        !self.dispatcher.is_persisting
+    }
+
+    pub(super) fn unready(&self, now: Instant) -> Option<String> {
+        match self.core_state.role {
+            Role::Primary | Role::Secondary => {
+                readiness::lagging(&self.lag, &self.absences, &self.dispatcher.state.progress, now)
+            }
+            Role::Preparing => Some(Unready::Election.to_string()),
+            Role::Initializing => Some(Unready::CatchesUp.to_string()),
+            Role::Inactive => Some(Unready::Inactive.to_string()),
+        }
+    }
+
+    pub(super) fn execution_lag(&self, now: Instant) -> Duration {
+        self.lag.waited(now, self.dispatcher.state.progress.finished())
+    }
+
+    pub(super) const fn receive_timeout(&self) -> Duration {
+        self.settings.engine.receive_timeout
+    }
+
+    pub(super) fn findings(&self, _: Instant) -> Findings {
+        let mut findings = Findings::default();
+        findings.requests = self.dispatcher.state.history.lock().sample();
+        findings
+    }
+
+    pub(super) fn wanted(&self, _: Instant) -> Wanted {
+        Lists::of(&self.dispatcher.state.configuration.lock()).shown(None)
+    }
+
+    pub(super) fn questions_for(
+        &self,
+        now: Instant,
+        edit: &Edit,
+        is_forced: bool,
+    ) -> Result<Change, ChangeRefused> {
+        queries::questions_for(self.wanted(now), self.core_state.version, edit, is_forced)
+    }
+
+    pub(super) fn state_sources(&self, links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+        queries::learn_ports(links, self.core_state.promised.member)
+    }
+
+    pub(super) fn checkpoint_sources(&self, links: Vec<PeerLink>) -> Sources {
+        let Dispatcher { state, own, .. } = &self.dispatcher;
+        queries::checkpoint_sources(state, *own, &self.core.status(), self.state_sources(links))
+    }
+
+    /// The legacy library objects to no proposed member.
+    pub(super) fn introduce(&mut self, _: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        queries::add_newcomers(&self.dispatcher.state, probes, &mut self.events);
+        Vec::new()
+    }
+
+    pub(super) fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
+        let has_answers = self.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
+        (!has_answers).then(Vec::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_engine_never_runs_in_the_legacy_node() {
+        assert!(OtherCore::of::<Engine>().is_none());
+    }
+}
