@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::handover::Procedure;
 use super::network::{Delivery, End};
 use super::perform::FileTask;
 use super::plan::Step;
@@ -43,6 +44,8 @@ pub(super) enum Event {
     /// One of a node's [`Conditions`](super::world::Conditions) may have ended.
     Lifted(usize),
     Client,
+    /// A shutdown or a transfer of the leadership, which has begun at this time, takes its next step.
+    Procedure(End, Instant, Procedure),
     /// The operator ends a replica that has taken its last request.
     Drained(End),
     /// The operator gives the first member set to a replica.

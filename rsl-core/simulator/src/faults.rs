@@ -128,7 +128,9 @@ impl World<'_> {
             }
             Fault::HandOver { node, at_primary } => {
                 let told = if at_primary { self.open().last().copied() } else { self.end(node) };
-                told.into_iter().for_each(|end| self.give(end, EngineEvent::HandOver(member(node))));
+                if let Some(end) = told {
+                    self.hand_over(end, member(node));
+                }
             }
             Fault::LongRequest => _ = self.submit_special(&[b'x'; LONG_PACKET], &[]),
             Fault::Reconfigure => self.reconfigure(None),
@@ -183,10 +185,7 @@ impl World<'_> {
             Fault::MoveDirectory { node, is_unmounted } => self.nodes[node].disk.move_away(is_unmounted),
             Fault::Unload { node } => match self.end(node) {
                 Some(end) if self.is_legacy(node) => self.command(end, Command::Stop(StopReason::Unloaded)),
-                Some(end) => {
-                    self.process(end).into_iter().for_each(|process| process.state.service.abandon());
-                    self.ask_to_stop(end, StopReason::Unloaded)
-                }
+                Some(end) => self.shut_down(end),
                 None => {}
             },
             Fault::CopyState { node, source } => return self.copy_state(node, source),

@@ -88,6 +88,7 @@ mod endings;
 mod event;
 mod examination;
 mod faults;
+mod handover;
 mod history;
 mod identity;
 mod incidents;

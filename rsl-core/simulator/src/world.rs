@@ -434,7 +434,10 @@ impl<'a> World<'a> {
             Event::Flushed(end) | Event::SavedAside(end) | Event::FileTask(end, _) => {
                 (end, self.nodes[end.node].conditions.hung_disk)
             }
-            Event::Alarm(end, _) | Event::Piece(end, ..) | Event::Greet(end, _) => (end, Instant(0)),
+            Event::Alarm(end, _)
+            | Event::Piece(end, ..)
+            | Event::Greet(end, _)
+            | Event::Procedure(end, ..) => (end, Instant(0)),
             _ => return None,
         };
         Some(self.process(end)?.frozen_until.max(hangs))
@@ -494,6 +497,10 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Client => self.client(),
+            Event::Procedure(end, begun, procedure) => {
+                self.continue_procedure(end, begun, procedure);
+                Ok(())
+            }
             Event::Drained(end) => {
                 self.drained(end);
                 Ok(())

@@ -9,6 +9,7 @@ use super::handle::blocking;
 use super::settings::{member_set, members_of};
 use super::{ChangeError, Member, Replicable, Replicated, WriteError};
 use crate::engine::Absence;
+use crate::node::replicated::{LeaderTransfer, TransferStep};
 use crate::node::{Wish, WishState};
 use crate::replica::{ChangeRefused, Refused};
 use crate::types::{MemberId, MemberSet};
@@ -21,6 +22,8 @@ const LOOK: Duration = Duration::from_millis(50);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member that catches up may be silent. It answers nobody while it loads its state.
 const LOADING: Duration = Duration::from_secs(600);
+/// The pause between two steps of a transfer of the leadership.
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl<A: Replicable> Replicated<A> {
     /// Makes these the members, and waits until they are. Call it at any member. New replicas have started with
@@ -79,20 +82,19 @@ impl<A: Replicable> Replicated<A> {
         let member = self.clone();
         let transfer = move || {
             let replica = &member.0.replica;
-            let (begun, mut asked) = (Instant::now(), None::<Instant>);
-            while member.leader().is_none_or(|leader| leader.id != id) {
-                if begun.elapsed() >= STEP_TIMEOUT || !replica.shared().takes_reads() {
-                    return false;
+            let begun = Instant::now();
+            let mut transfer = LeaderTransfer::new(id);
+            loop {
+                let shown_leader = member.leader().map(|leader| leader.id);
+                let leader = replica.leader().map(|leader| leader.id);
+                match transfer.step(begun.elapsed(), leader, shown_leader) {
+                    TransferStep::Done => return true,
+                    TransferStep::TimedOut => return false,
+                    _ if !replica.shared().takes_reads() => return false,
+                    TransferStep::HandOver(successor) => replica.hand_over_to(successor),
+                    TransferStep::Wait => std::thread::sleep(TRANSFER_POLL_INTERVAL),
                 }
-                if replica.leader().is_some_and(|leader| leader.id != id)
-                    && asked.is_none_or(|at| at.elapsed() >= STEP_TIMEOUT / 4)
-                {
-                    asked = Some(Instant::now());
-                    replica.hand_over_to(id);
-                }
-                std::thread::sleep(LOOK / 10);
             }
-            true
         };
         blocking(transfer).await.unwrap_or(false)
     }

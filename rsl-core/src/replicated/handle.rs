@@ -22,15 +22,13 @@ use super::{
     Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
-use crate::node::replicated::{Admission, Kind, Objects, Request};
+use crate::node::replicated::{Admission, Kind, Objects, Request, Shutdown, ShutdownStep};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::runtime::service_threads::service_thread;
 use crate::types::{Decree, MemberId, MemberSet};
 
-/// How long a member waits for the answers to its writes before it ends, and a leader then for its successor. A connection attempt may
-/// hold up the end for five more seconds, and Docker kills a process after ten.
-const LAST_ANSWERS: Duration = Duration::from_secs(3);
-const HANDOVER: Duration = Duration::from_millis(1500);
+/// The pause between two steps of a shutdown.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The member that leads the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -529,21 +527,19 @@ impl<A: Replicable> Replicated<A> {
     /// that is being applied, the transaction of a store, and a digest.
     pub async fn shutdown(&self) {
         let (replica, machine) = (self.0.replica.clone(), Arc::clone(&self.0.machine));
-        let has_others = self.has_other_voters();
+        let mut shutdown = Shutdown::new(replica.node().id, self.has_other_voters());
         let ended = blocking(move || {
-            let wait_while = |limit: Duration, holds: &dyn Fn() -> bool| {
-                let until = Instant::now() + limit;
-                while holds() && Instant::now() < until {
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-            };
             machine.close();
-            wait_while(LAST_ANSWERS, &|| machine.calls.are_awaited() && replica.leader().is_some());
-            drop(machine);
-            if has_others && replica.is_primary() {
-                replica.relinquish_primary();
-                wait_while(HANDOVER, &|| replica.is_primary());
+            let begun = Instant::now();
+            loop {
+                let leader = replica.leader().map(|leader| leader.id);
+                match shutdown.step(begun.elapsed(), leader, machine.calls.are_awaited()) {
+                    ShutdownStep::Wait => std::thread::sleep(SHUTDOWN_POLL_INTERVAL),
+                    ShutdownStep::Relinquish => replica.relinquish_primary(),
+                    ShutdownStep::Unload => break,
+                }
             }
+            drop(machine);
             replica.unload();
         });
         if let Err(error) = ended.await {

@@ -16,6 +16,7 @@
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
 //! | `alarm` | when the leader submits a request that only carries a time |
+//! | `handover` | the steps of a shutdown, and of a transfer of the leadership |
 //! | `recent` | the newest decrees, for streams |
 
 mod alarm;
@@ -24,6 +25,7 @@ mod application;
 mod batch;
 mod clients;
 mod fingerprint;
+mod handover;
 mod keys;
 mod machine;
 mod notes;
@@ -42,6 +44,7 @@ pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
 pub use fingerprint::Fingerprint;
+pub use handover::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
 pub use keys::KEY_COST;
 pub use machine::{Core, Create, DueDigest, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};

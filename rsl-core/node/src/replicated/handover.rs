@@ -1,0 +1,176 @@
+//! The steps of a shutdown, and of a transfer of the leadership.
+//!
+//! A driver calls `step` often, and does what it returns. Times count from the beginning of the procedure, because a replica that
+//! restarts in place gets a new clock.
+
+use std::time::Duration;
+
+use crate::types::MemberId;
+
+/// How long a member waits for the answers to its writes before it ends, and a leader then for its successor. A connection attempt may
+/// hold up the end for five more seconds, and Docker kills a process after ten.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long a transfer may take, and the time between two of its requests.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(2500);
+
+/// The orderly end of a member: it waits for the answers to its writes, hands over its leadership, and unloads.
+#[derive(Debug)]
+pub struct Shutdown {
+    own: MemberId,
+    has_other_voters: bool,
+    relinquished_at: Option<Duration>,
+}
+
+/// What the driver of a [`Shutdown`] does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShutdownStep {
+    /// Ask again soon.
+    Wait,
+    /// Give up the leadership, and ask again.
+    Relinquish,
+    /// End the replica. This is the last step.
+    Unload,
+}
+
+impl Shutdown {
+    /// Begins the shutdown of the member `own`.
+    #[must_use]
+    pub const fn new(own: MemberId, has_other_voters: bool) -> Shutdown {
+        Shutdown { own, has_other_voters, relinquished_at: None }
+    }
+
+    /// `leader` is this member while it takes requests, or the primary that it follows. `has_open_writes`: a caller waits for an answer.
+    pub fn step(
+        &mut self,
+        elapsed: Duration,
+        leader: Option<MemberId>,
+        has_open_writes: bool,
+    ) -> ShutdownStep {
+        let leads = leader == Some(self.own);
+        if let Some(at) = self.relinquished_at {
+            let waits = leads && elapsed < at + SUCCESSOR_TIMEOUT;
+            return if waits { ShutdownStep::Wait } else { ShutdownStep::Unload };
+        }
+        if has_open_writes && leader.is_some() && elapsed < ANSWER_TIMEOUT {
+            ShutdownStep::Wait
+        } else if leads && self.has_other_voters {
+            self.relinquished_at = Some(elapsed);
+            ShutdownStep::Relinquish
+        } else {
+            ShutdownStep::Unload
+        }
+    }
+}
+
+/// The transfer of the leadership to a named member. It repeats its request, because the engine abandons a handover after one try.
+#[derive(Debug)]
+pub struct LeaderTransfer {
+    successor: MemberId,
+    next_request: Duration,
+}
+
+/// What the driver of a [`LeaderTransfer`] does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransferStep {
+    /// Ask again soon.
+    Wait,
+    /// Give the engine [`Event::HandOver`](crate::engine::Event::HandOver) for this member, and ask again.
+    HandOver(MemberId),
+    /// The successor leads.
+    Done,
+    /// The successor has not taken over in time.
+    TimedOut,
+}
+
+impl LeaderTransfer {
+    /// Begins a transfer, at the leader or at the successor.
+    #[must_use]
+    pub const fn new(successor: MemberId) -> LeaderTransfer {
+        LeaderTransfer { successor, next_request: Duration::ZERO }
+    }
+
+    /// `leader` is as for [`Shutdown::step`]. `shown_leader` is the one that the service sees: a new leader shows itself only when it
+    /// has applied the writes of the earlier ones.
+    pub fn step(
+        &mut self,
+        elapsed: Duration,
+        leader: Option<MemberId>,
+        shown_leader: Option<MemberId>,
+    ) -> TransferStep {
+        if shown_leader == Some(self.successor) {
+            TransferStep::Done
+        } else if elapsed >= TRANSFER_TIMEOUT {
+            TransferStep::TimedOut
+        } else if leader.is_some_and(|leader| leader != self.successor) && elapsed >= self.next_request {
+            self.next_request = elapsed + RETRY_INTERVAL;
+            TransferStep::HandOver(self.successor)
+        } else {
+            TransferStep::Wait
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ShutdownStep::{Relinquish, Unload, Wait};
+    use super::*;
+
+    fn members() -> [MemberId; 2] {
+        ["1", "2"].map(|id| id.parse().unwrap())
+    }
+
+    const fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    #[test]
+    fn both_waits_of_a_shutdown_have_a_limit() {
+        let [own, _] = members();
+        let mut shutdown = Shutdown::new(own, true);
+        let steps = [0, 2999, 3000, 4499, 4500].map(|at| shutdown.step(ms(at), Some(own), true));
+        assert_eq!(steps, [Wait, Wait, Relinquish, Wait, Unload]);
+    }
+
+    #[test]
+    fn a_leader_unloads_as_soon_as_it_has_stepped_down() {
+        let [own, other] = members();
+        let mut shutdown = Shutdown::new(own, true);
+        assert_eq!(shutdown.step(ms(0), Some(own), false), Relinquish);
+        assert_eq!(shutdown.step(ms(1), Some(own), false), Wait);
+        assert_eq!(shutdown.step(ms(2), Some(other), true), Unload);
+    }
+
+    #[test]
+    fn a_shutdown_waits_only_for_what_can_come() {
+        let [own, other] = members();
+        assert_eq!(Shutdown::new(own, true).step(ms(0), Some(other), true), Wait);
+        assert_eq!(Shutdown::new(own, true).step(ms(0), Some(other), false), Unload);
+        assert_eq!(Shutdown::new(own, true).step(ms(0), None, true), Unload, "nobody would answer");
+        assert_eq!(Shutdown::new(own, false).step(ms(0), Some(own), false), Unload, "nobody could take over");
+    }
+
+    #[test]
+    fn a_transfer_is_repeated_until_its_timeout() {
+        let [own, other] = members();
+        let mut transfer = LeaderTransfer::new(other);
+        let steps = (0..=10_000).map(|at| (at, transfer.step(ms(at), Some(own), Some(own))));
+        let steps: Vec<_> = steps.filter(|(_, step)| *step != TransferStep::Wait).collect();
+        let ask = TransferStep::HandOver(other);
+        assert_eq!(
+            steps,
+            [(0, ask), (2500, ask), (5000, ask), (7500, ask), (10_000, TransferStep::TimedOut)]
+        );
+    }
+
+    #[test]
+    fn a_transfer_waits_for_an_election_and_for_the_recovery_of_the_successor() {
+        let [own, other] = members();
+        let mut transfer = LeaderTransfer::new(own);
+        assert_eq!(transfer.step(ms(0), None, None), TransferStep::Wait);
+        assert_eq!(transfer.step(ms(1), Some(other), Some(other)), TransferStep::HandOver(own));
+        assert_eq!(transfer.step(ms(5000), Some(own), None), TransferStep::Wait);
+        assert_eq!(transfer.step(ms(10_000), Some(own), Some(own)), TransferStep::Done);
+    }
+}
