@@ -24,8 +24,8 @@ use serde_json::Value;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The receive timeout of our learn port here; the legacy replicas ran with 5 s.
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(300);
-/// A busy machine may take as long for an answer, though not every time.
-const ATTEMPTS: u32 = 10;
+/// The receive timeout for requests that the port must not wait for. `ANSWER_TIMEOUT` ends first.
+const NEVER: Duration = Duration::from_secs(3600);
 
 fn main() -> ExitCode {
     golden::run(&Arguments::from_args(), |dir| {
@@ -199,20 +199,13 @@ fn learn_port(dir: &Path) -> Result<(), Failed> {
     for (version, name, result) in probes(dir)? {
         let Some(name) = name.strip_prefix("learn: ") else { continue };
         let mut settings = LearnSettings::new(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
-        settings.receive_timeout = RECEIVE_TIMEOUT;
+        let slow = name.contains("then silence");
+        settings.receive_timeout = if slow { RECEIVE_TIMEOUT } else { NEVER };
         let source = Arc::new(Source { version, log: log.clone() });
         let server = LearnServer::start(settings, source, &AtomicBool::new(false))?;
-        let slow = name.contains("then silence");
-        let mut attempts = ATTEMPTS;
-        let (answer, took) = loop {
-            let started = Instant::now();
-            let answer = ask(server.local_address(), &request(name, version)?)?;
-            let took = started.elapsed();
-            attempts -= 1;
-            if slow || took < RECEIVE_TIMEOUT || attempts == 0 {
-                break (answer, took);
-            }
-        };
+        let started = Instant::now();
+        let answer = ask(server.local_address(), &request(name, version)?)?;
+        let took = started.elapsed();
         done += 1;
         // The first number is the length of the answer; the vote streams of the probed replicas had lengths of their
         // own, ours has 4608 bytes.
@@ -223,7 +216,7 @@ fn learn_port(dir: &Path) -> Result<(), Failed> {
         } else {
             usize::try_from(length)?
         };
-        if answer.len() != expected || slow != (took >= RECEIVE_TIMEOUT) {
+        if answer.len() != expected || (slow && took < RECEIVE_TIMEOUT) {
             problems.push(format!("{name}: version {version}: {} bytes after {took:?}", answer.len()));
         }
         checked += usize::from(slow);

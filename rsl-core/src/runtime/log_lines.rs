@@ -133,7 +133,6 @@ fn run<T>(lines: &Receiver<(T, u64)>, progress: &Progress, mut write: impl FnMut
 mod tests {
     use super::*;
     use std::sync::mpsc::{TryRecvError, channel};
-    use std::time::Instant;
 
     /// After `join` the writer is gone, unless it hangs [API-55].
     #[test]
@@ -166,12 +165,17 @@ mod tests {
             }
         })
         .unwrap();
-        let began = Instant::now();
         let count = QUEUE as u64 + 10;
-        for line in 0..count {
-            log.write(line, Duration::from_millis(20));
-        }
-        assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+        log.write(0, Duration::from_millis(20));
+        // After one caller has waited in vain, no caller waits, however patient it is.
+        let caller = std::thread::spawn(move || {
+            for line in 1..count {
+                log.write(line, Duration::from_secs(3600));
+            }
+            log
+        });
+        test_support::until(|| caller.is_finished());
+        let log = caller.join().unwrap();
         drop(release);
         log.finish(Duration::from_secs(60));
         log.write(count, Duration::from_secs(60));

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use test_support::until;
 
@@ -22,9 +22,8 @@ use crate::types::{MemberId, ProtocolVersion};
 /// The only member whose files can be synced; 0 means that all can.
 static SPARED: AtomicU32 = AtomicU32::new(0);
 
-/// The member whose syncs hang, and the member whose syncs are slow; 0 means none.
+/// The member whose syncs hang; 0 means none.
 static HANGING: AtomicU32 = AtomicU32::new(0);
-static SLOW: AtomicU32 = AtomicU32::new(0);
 
 /// A file system that calls a function before each sync, with the member's number. The function decides the result.
 struct TestDisk(fn(u32) -> io::Result<()>);
@@ -232,32 +231,34 @@ fn a_replica_ends_when_its_own_journal_fails() {
     cluster.replicas.iter().for_each(|(replica, _)| replica.unload());
 }
 
-/// Each sync of the primary takes 300 ms, and no request waits for one [PROTO-27].
+/// No sync of the primary ends until 30 requests have been executed, one after the other [PROTO-27].
 #[test]
 fn a_slow_disk_of_the_primary_delays_nobody() {
+    static SLOW: AtomicU32 = AtomicU32::new(u32::MAX);
+    static IS_HELD: AtomicBool = AtomicBool::new(false);
+    const NEVER: Duration = Duration::from_secs(3600);
     let cluster = TestCluster::set_up(
         ProtocolVersion::V6,
         |config| config.use_global_accept_flag(true),
         |mut setup| {
             setup.disk = Some(FileSystem(Arc::new(TestDisk(|member| {
                 if SLOW.load(Ordering::SeqCst) == member {
-                    std::thread::sleep(Duration::from_millis(300));
+                    IS_HELD.store(true, Ordering::SeqCst);
+                    until(|| SLOW.load(Ordering::SeqCst) != member);
                 }
                 Ok(())
             }))));
-            setup
+            setup.majority_timeout(NEVER)
         },
     );
     let primary = cluster.settle(b"before", 1);
     let (replica, recorder) = &cluster.replicas[primary];
     SLOW.store(number(primary), Ordering::SeqCst);
-    let started = Instant::now();
     for cookie in 2..32 {
         replica.replicate("x", Cookie(cookie), Grouping::Exclusive).unwrap();
         wait_for(recorder, executed(cookie));
     }
-    let took = started.elapsed();
-    SLOW.store(0, Ordering::SeqCst);
-    assert!(took < Duration::from_secs(6), "30 requests take {took:?}, 30 syncs 9 s");
+    until(|| IS_HELD.load(Ordering::SeqCst));
+    SLOW.store(u32::MAX, Ordering::SeqCst);
     cluster.replicas.iter().for_each(|(replica, _)| replica.unload());
 }

@@ -258,15 +258,14 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
 /// becomes primary at once, and nothing is lost [SCN-29] [API-86] [PROTO-113] [PROTO-114] [PROTO-168].
 #[test]
 fn a_relinquishing_primary_is_succeeded_at_once() {
-    let cluster = TestCluster::start(ProtocolVersion::V6);
+    // The wait for a successor fails long before this election delay ends.
+    let cluster =
+        TestCluster::with(ProtocolVersion::V6, |config| config.election_delay(Duration::from_secs(3600)));
     let primary = cluster.settle(b"before", 1);
     let mut expected = cluster.requests(primary);
     let (replica, recorder) = &cluster.replicas[primary];
-    let asked = Instant::now();
     replica.relinquish_primary();
     cluster.primary(Some(primary));
-    let took = asked.elapsed();
-    assert!(took < ELECTION_DELAY * 3 / 4, "sooner than any election delay: {took:?}");
     wait_for(recorder, |events| events.last() == Some(&Event::ShutDown));
     assert_eq!(replica.wait(), Some(StopReason::Relinquished));
     let events = recorder.events();

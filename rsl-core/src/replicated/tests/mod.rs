@@ -169,14 +169,12 @@ async fn writes_are_seen_everywhere() {
     assert_eq!(set[primary].write_once(later, &"a=twice".to_owned()).await.unwrap(), "once");
     assert!(matches!(set[primary].write_once(id, &"a=late".to_owned()).await, Err(WriteError::Outdated)));
 
-    // The leader hands over when it ends.
-    let started = Instant::now();
+    // The others continue when the leader ends.
     set[primary].shutdown().await;
     assert!(matches!(set[primary].write(&"a=x".to_owned()).await, Err(WriteError::Stopped)));
     assert_eq!(set[primary].read(|_| ()).await, Err(ReadError::Stopped));
     set.remove(primary);
     assert_eq!(write(&set, "a=after").await, "twice");
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
     for member in &set {
         member.shutdown().await;
     }

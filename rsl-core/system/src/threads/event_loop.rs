@@ -431,16 +431,17 @@ mod tests {
             }
             assert_eq!(said.try_iter().count(), 2);
             tell.send(Turn::Within(None)).unwrap();
-            let (begun, wakes_at) = (Instant::now(), clients.all[&1].wakes_at.unwrap());
+            let wakes_at = clients.all[&1].wakes_at.unwrap();
             while said.try_recv().is_err() {
-                std::thread::sleep(clients.timeout().expect("a timer runs"));
+                let timeout = clients.timeout().expect("a timer runs");
+                assert!(timeout <= second, "the loop would sleep for {timeout:?}");
+                std::thread::sleep(timeout);
                 clients.run();
             }
             assert!(Instant::now() >= wakes_at, "never early");
-            begun.elapsed()
         };
         turn_after(ms(10), ms(50));
-        assert!(turn_after(ms(20_000), ms(10)) < ms(10_000));
+        turn_after(ms(20_000), ms(10));
     }
 
     /// A client gets a turn at the start, when it is woken, and after the time that it names. A panic ends this client

@@ -2,17 +2,25 @@
 
 use super::*;
 
-/// Silent connections use no thread, so many are allowed. They are closed after the receive timeout [HARD-102]
-/// [HARD-103].
+/// Silent connections use no thread, so many are allowed [HARD-103].
 #[test]
 fn silent_connections_keep_nobody_waiting() {
-    let (server, _) = serve(LearnSettings { max_connections: 1, ..settings(10) }, Source::default());
-    let mut silent: Vec<TcpStream> =
+    let settings = LearnSettings { max_connections: 1, receive_timeout: NEVER, ..settings(10) };
+    let (server, _) = serve(settings, Source::default());
+    let _silent: Vec<TcpStream> =
         (0..200).map(|_| TcpStream::connect(server.local_address()).unwrap()).collect();
-    let query = Message::StatusQuery(header(1));
+    status(server.local_address(), &Message::StatusQuery(header(1)), timeouts()).unwrap();
+}
+
+/// Silent connections are closed after the receive timeout [HARD-102].
+#[test]
+fn silent_connections_are_closed() {
+    let receive_timeout = Duration::from_millis(500);
+    let (server, _) =
+        serve(LearnSettings { max_connections: 1, receive_timeout, ..settings(10) }, Source::default());
+    let mut silent: Vec<TcpStream> =
+        (0..20).map(|_| TcpStream::connect(server.local_address()).unwrap()).collect();
     let started = Instant::now();
-    assert!(status(server.local_address(), &query, timeouts()).is_ok());
-    assert!(started.elapsed() < Duration::from_secs(5), "not after the receive timeout");
     for stream in &mut silent {
         stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         // The client sees an end or a reset.
