@@ -53,7 +53,8 @@ pub unsafe extern "C" fn rsl_machine_replicate(
     flags: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (grouping, request) = (grouping(flags)?, below_4_gib(request)?);
+        let grouping = grouping(flags)?;
+        let request = below_4_gib(request)?;
         let cookie = cookie_in(cookie);
         machine.machine.require(|replica| replica.replicate_copy(request, cookie, grouping))?.map_err(Fail::from)
     })
@@ -78,7 +79,8 @@ pub unsafe extern "C" fn rsl_machine_forward(
     timeout_ms: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (request, timeout) = (below_4_gib(request)?, Duration::from_millis(u64::from(timeout_ms)));
+        let request = below_4_gib(request)?;
+        let timeout = Duration::from_millis(u64::from(timeout_ms));
         machine.machine.require(|replica| replica.forward_copy(request, cookie_in(cookie), timeout))?.map_err(Fail::from)
     })
 }
@@ -102,7 +104,8 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
     timeout_ms: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (request, cookie) = (below_4_gib(request)?, cookie_in(cookie));
+        let request = below_4_gib(request)?;
+        let cookie = cookie_in(cookie);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         let read = |replica: &Replica| replica.fast_read_copy(Decree(max_seen), request, cookie, timeout);
         machine.machine.require(read)?.map_err(Fail::from)
@@ -126,7 +129,8 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
     timeout_ms: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (request, cookie) = (below_4_gib(request)?, cookie_in(cookie));
+        let request = below_4_gib(request)?;
+        let cookie = cookie_in(cookie);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         machine.machine.require(|replica| replica.consistent_read_copy(request, cookie, timeout))?.map_err(Fail::from)
     })

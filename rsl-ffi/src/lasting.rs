@@ -39,7 +39,8 @@ impl Texts {
     }
 
     fn title_and_text<'a>(&mut self, entry: &'a Entry) -> (&'static CStr, Cow<'a, str>) {
-        let (title, used) = (c_text(&entry.title), self.used.entry((entry.file, entry.line)).or_default());
+        let title = c_text(&entry.title);
+        let used = self.used.entry((entry.file, entry.line)).or_default();
         if !self.kept.contains(&*title) {
             if *used + title.count_bytes() > BYTES_PER_LINE {
                 let text = format!("title=\"{}\" {}", entry.title.replace('"', "'"), entry.text);

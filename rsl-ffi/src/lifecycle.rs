@@ -86,7 +86,8 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         let directory = unsafe { crate::paths::working_directory(config.working_dir) }.map_err(|fail| fail.about("working_dir"))?;
         // SAFETY: the caller passes a valid view.
         let members = members.map(|view| unsafe { convert::members(&view) }).transpose()?;
-        let (version, node) = (convert::version(version)?, convert::node(node)?);
+        let version = convert::version(version)?;
+        let node = convert::node(node)?;
         if config.flags & !RSL_CFG_ALL != 0 {
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }

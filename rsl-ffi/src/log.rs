@@ -164,7 +164,11 @@ fn replace(sink: Sink) {
     match old {
         // Closing the files writes their buffers.
         Sink::Files(thread, _) => thread.join(END),
-        Sink::Stderr(thread) => thread.into_inner().flatten().into_iter().for_each(|thread| thread.join(END)),
+        Sink::Stderr(thread) => {
+            if let Some(thread) = thread.into_inner().flatten() {
+                thread.join(END);
+            }
+        }
         // The application may free the context next. So this waits for the callbacks in progress, unless this thread is
         // inside one of them.
         Sink::Callback(..) if !LOGGING.get() => drop(IN_CALLBACK.write()),
@@ -334,7 +338,8 @@ impl Subscriber for Entries {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        let (mut id, mut log) = (1 << 48, None);
+        let mut id = 1 << 48;
+        let mut log = None;
         span.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             if let ("address", Ok(address)) = (field.name(), format!("{value:?}").parse::<SocketAddrV4>()) {
                 id |= u64::from(address.ip().to_bits()) << 16 | u64::from(address.port());
@@ -351,7 +356,8 @@ impl Subscriber for Entries {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
-        let (span, has_users) = (ENTERED.get()[0], HAS_USERS.load(Ordering::Relaxed));
+        let span = ENTERED.get()[0];
+        let has_users = HAS_USERS.load(Ordering::Relaxed);
         let number = u32::try_from(span ^ OWN_LOG).ok();
         // An entry that belongs to no replica must appear somewhere. If only `Replicated` is in use, it goes to the
         // oldest replica's log.

@@ -122,7 +122,8 @@ impl LogFiles {
         // Somebody may have removed the directory to free disk space.
         fs::create_dir_all(&self.directory)?;
         let (file, size) = append_to(&file_path(&self.directory, &self.prefix, self.number + 1))?;
-        (self.file, self.size) = (Some(file), size);
+        self.file = Some(file);
+        self.size = size;
         self.number += 1;
         self.retry = None;
         if let Err(error) = self.clean() {
@@ -298,7 +299,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap();
         let mut files = LogFiles::open(path).unwrap();
-        let (logs, prefix) = (files.directory.clone(), files.prefix.clone());
+        let logs = files.directory.clone();
+        let prefix = files.prefix.clone();
         for number in 2..=12_u64 {
             files.size = MAX_FILE;
             files.write(&Line::of(&entry(LEVEL_ERROR, "next", "")), 0);
@@ -342,7 +344,9 @@ mod tests {
     fn a_log_can_begin_later() {
         let dir = tempfile::tempdir().unwrap();
         let mut files = LogFiles::open(dir.path().to_str().unwrap()).unwrap();
-        (files.file, files.size, files.number) = (None, MAX_FILE, 0);
+        files.file = None;
+        files.size = MAX_FILE;
+        files.number = 0;
         files.retry = Some(Instant::now() + Duration::from_secs(60));
         files.write(&Line::of(&entry(LEVEL_ERROR, "lost", "")), 0);
         files.retry = Some(Instant::now());

@@ -62,7 +62,8 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
 /// # Safety
 /// `pointer` is NULL or valid for reading as many bytes as its first field says.
 pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
-    let (size, own) = (size_at(pointer)?, size_of::<T>());
+    let size = size_at(pointer)?;
+    let own = size_of::<T>();
     if size == own {
         // SAFETY: as the caller promises.
         return Ok(unsafe { pointer.read_unaligned() });
@@ -169,7 +170,8 @@ mod tests {
         assert_eq!(code(read(&stats(7))), RSL_E_ABI);
         assert_eq!(code(read(&stats(MOST + 1))), RSL_E_ABI);
         let mut old = stats(16);
-        (old.capture_time_us, old.decrees_executed) = (5, 6);
+        old.capture_time_us = 5;
+        old.decrees_executed = 6;
         let seen = read(&old).unwrap();
         assert_eq!((seen.capture_time_us, seen.decrees_executed), (5, 0));
         assert_eq!(code(read(&stats(own))), 0);
@@ -187,7 +189,8 @@ mod tests {
         let mut target = stats(16);
         target.decrees_executed = 77;
         let mut value = stats(0);
-        (value.capture_time_us, value.decrees_executed) = (1, 2);
+        value.capture_time_us = 1;
+        value.decrees_executed = 2;
         // SAFETY: `target` is larger than the size it names.
         unsafe { out_sized(&raw mut target) }.unwrap().set(&value);
         assert_eq!((target.struct_size, target.capture_time_us, target.decrees_executed), (16, 1, 77));

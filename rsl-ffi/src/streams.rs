@@ -103,7 +103,8 @@ impl<'a> Reader<'a> {
     /// Returns up to `want` bytes inside a piece, and advances the position. It returns fewer bytes where a block
     /// ends [API-33].
     fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
-        let (position, wanted) = (self.position, self.position.saturating_add(want));
+        let position = self.position;
+        let wanted = self.position.saturating_add(want);
         let piece = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
             // The piece starts at a multiple of 64, so that an offset and its address have the same alignment.
@@ -156,7 +157,8 @@ impl<'a> Reader<'a> {
 
     /// Moves to `offset`, or to the end if `offset` is beyond it [API-38] [HARD-527] [HARD-528] [HARD-529].
     fn seek(&mut self, offset: u64) -> rsl_win32 {
-        let (from, target) = (self.position, offset.min(self.size));
+        let from = self.position;
+        let target = offset.min(self.size);
         // A piece that the reader has left is read again, without what the application wrote into it.
         self.held.take_if(|held| ![from, target].iter().all(|at| (held.start..=held.end).contains(at)));
         self.position = target;

@@ -57,7 +57,8 @@ pub(crate) fn stack_size() -> usize {
 
 #[cfg(unix)]
 fn default_stack_size() -> usize {
-    let (mut attributes, mut size) = (std::mem::MaybeUninit::uninit(), 0);
+    let mut attributes = std::mem::MaybeUninit::uninit();
+    let mut size = 0;
     // SAFETY: the attributes are used only between their initialisation and their release.
     unsafe {
         if libc::pthread_attr_init(attributes.as_mut_ptr()) == 0 {

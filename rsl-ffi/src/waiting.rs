@@ -24,7 +24,8 @@ impl Waiting {
         let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
         let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();
         let mut waits = WAITS.lock();
-        let (mut awaited, mut next) = (BTreeSet::new(), vec![address(machine)]);
+        let mut awaited = BTreeSet::new();
+        let mut next = vec![address(machine)];
         while let Some(one) = next.pop() {
             if awaited.insert(one) {
                 next.extend(waits.iter().filter(|(waiter, _)| *waiter == one).map(|(_, other)| other));

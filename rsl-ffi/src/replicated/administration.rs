@@ -190,7 +190,8 @@ pub unsafe extern "C" fn rsl_replica_restore(
     ] {
         // SAFETY: as the caller promises.
         let (named, cut) = unsafe { (named(settings, count)?, guard::out_or_null(cut_or_null)?) };
-        let ((directory, id, members), token) = (named.for_restore().map_err(wrong_setting)?, token.unwrap_or_default().trim());
+        let (directory, id, members) = named.for_restore().map_err(wrong_setting)?;
+        let token = token.unwrap_or_default().trim();
         let until = match (restore.until_position.decree, restore.until_time_us) {
             (0, 0) => Until::End,
             (_, 0) if logs.is_some() => Until::Position(restore.until_position.into()),
@@ -202,7 +203,9 @@ pub unsafe extern "C" fn rsl_replica_restore(
         };
         let first = restore_backup_until(&backup, Path::new(logs), until, &directory, id, &members, token);
         let first = first.map_err(failed)?;
-        cut.into_iter().for_each(|cut| cut.set(first.into()));
+        if let Some(cut) = cut {
+            cut.set(first.into());
+        }
         Ok(())
     })
 }

@@ -65,8 +65,10 @@ impl Drop for Table {
 impl Table {
     /// Checks the callbacks. The application is released even if its table is refused.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
-        let (table, has) = (Arc::new(Table { application, released: Arc::default() }), application);
-        let (is_on_disk, has_snapshots) = (table.is_on_disk(), has.snapshot.is_some());
+        let table = Arc::new(Table { application, released: Arc::default() });
+        let has = application;
+        let is_on_disk = table.is_on_disk();
+        let has_snapshots = has.snapshot.is_some();
         let missing = [
             ("create", has.create.is_none()),
             ("destroy", has.destroy.is_none()),
@@ -106,7 +108,8 @@ impl Table {
 
     /// Creates a state of the application. `store` is used only for a state on disk.
     pub(super) fn create(self: &Arc<Self>, store: &Path) -> Foreign {
-        let (store, mut state) = (self.is_on_disk().then(|| c_path(store)), null_mut());
+        let store = self.is_on_disk().then(|| c_path(store));
+        let mut state = null_mut();
         let store = store.as_ref().map_or(null(), |store| store.as_ptr());
         let create = self.application.create.expect("it was checked");
         // SAFETY: the context lives with the table, and the other pointers during the call.
@@ -267,7 +270,9 @@ impl Replicable for Foreign {
     }
 
     fn run_batch(&mut self, batch: Batch<'_, Command, Answer>) -> io::Result<()> {
-        let (state, version, time_us) = (self.state()?, batch.version(), microseconds(batch.time()));
+        let state = self.state()?;
+        let version = batch.version();
+        let time_us = microseconds(batch.time());
         let apply = self.table.application.apply.expect("it was checked");
         call!(self, begin)?;
         let transaction = Transaction(self);
@@ -314,7 +319,8 @@ impl Replicable for Foreign {
     }
 
     fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        let (state, load) = (self.state()?, self.table.application.load.expect("it was checked"));
+        let state = self.state()?;
+        let load = self.table.application.load.expect("it was checked");
         // SAFETY: the load has the state to itself.
         reading("load", from, |from| unsafe { load(state, from) })
     }
@@ -343,7 +349,8 @@ impl Store for Foreign {
     }
 
     fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>> {
-        let (state, note) = (self.state()?, self.table.application.note.expect("it was checked"));
+        let state = self.state()?;
+        let note = self.table.application.note.expect("it was checked");
         // SAFETY: the state lives, and nothing changes it meanwhile.
         let value = written("note", |into| unsafe { note(state, key, into) })?;
         Ok(Some(value).filter(|value| !value.is_empty()))

@@ -118,7 +118,8 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
 pub unsafe extern "C" fn rsl_get_applying(applying: *mut rsl_applying) -> rsl_status {
     guard!(caught, [applying = out_sized(applying)] {
         let now = Applying::current().ok_or_else(|| Fail::new(RSL_E_STATE, "this thread applies no command"))?;
-        let (position, time_us) = (now.position.into(), microseconds(now.time));
+        let position = now.position.into();
+        let time_us = microseconds(now.time);
         applying.set(&rsl_applying { struct_size: 0, version: now.version, position, time_us });
         Ok(())
     })
@@ -210,7 +211,8 @@ pub unsafe extern "C" fn rsl_input_read(
 ) -> rsl_status {
     guard!(caught, [input = borrow_mut(input), buffer = buffer(buffer.cast::<u8>(), cap), count = out(count)] {
         // SAFETY: `reading` still borrows the reader.
-        let (from, mut filled) = (unsafe { &mut *input.from }, 0);
+        let from = unsafe { &mut *input.from };
+        let mut filled = 0;
         step(&mut input.failure, || {
             while filled < cap {
                 match from.read(&mut buffer[filled..]) {

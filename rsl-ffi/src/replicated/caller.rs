@@ -46,7 +46,8 @@ impl Done {
     pub(super) fn complete(self, outcome: &Outcome) {
         let owned = |text: &str| Some(text).filter(|text| !text.is_empty()).map(c_text);
         let lent = |text: &Option<CString>| text.as_deref().unwrap_or(c"").as_ptr();
-        let (text, leader) = (owned(&outcome.text), outcome.leader.as_ref());
+        let text = owned(&outcome.text);
+        let leader = outcome.leader.as_ref();
         let id = leader.and_then(|leader| owned(&leader.id.to_string()));
         let address = leader.and_then(|leader| owned(&leader.client_address));
         let lend = |applied: &Applied<Command>| rsl_command {
@@ -108,8 +109,8 @@ impl Caller {
     pub(super) fn start(table: &Arc<Table>) -> Result<Caller, Fail> {
         let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
-        let ((_alive, ended), (woken, mut calls)) =
-            (oneshot::channel(), mpsc::unbounded_channel::<Runnable>());
+        let (_alive, ended) = oneshot::channel();
+        let (woken, mut calls) = mpsc::unbounded_channel::<Runnable>();
         let stopwatch = Arc::<Stopwatch>::default();
         let own = Arc::clone(&stopwatch);
         runtime.spawn(async move {
@@ -119,10 +120,8 @@ impl Caller {
                 });
             }
         });
-        let (caller, table) = (
-            Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, stopwatch, _alive })),
-            Arc::clone(table),
-        );
+        let caller = Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, stopwatch, _alive }));
+        let table = Arc::clone(table);
         let run = move || {
             drop(runtime.block_on(ended));
             drop(runtime);

@@ -26,7 +26,8 @@ impl rsl_replica {
         (done, ctx): (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F,
     ) -> Result<(), Fail> {
-        let (done, (member, caller)) = (Done::new(done, ctx)?, self.running(Inside::State)?);
+        let done = Done::new(done, ctx)?;
+        let (member, caller) = self.running(Inside::State)?;
         let call = call(member);
         caller.spawn(|| async move { call.await.into() }, done);
         Ok(())
@@ -38,7 +39,8 @@ impl rsl_replica {
         (done, ctx): (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
     ) -> Result<(), Fail> {
-        let (done, (member, caller)) = (Done::new(done, ctx)?, self.running(Inside::State)?);
+        let done = Done::new(done, ctx)?;
+        let (member, caller) = self.running(Inside::State)?;
         let wait = Wait::open();
         let number = wait.number;
         caller.spawn(move || wait.run(move || call(member)), done);
@@ -69,9 +71,11 @@ pub unsafe extern "C" fn rsl_replica_write(
         } else if write.flags & RSL_WRITE_KEY != 0 && write.flags != RSL_WRITE_KEY {
             return Err(Fail::argument("flags: a write with a key has no number, and works at any member"));
         }
-        let (done, (member, caller)) = (Done::new(done, ctx)?, replica.running(Inside::State)?);
+        let done = Done::new(done, ctx)?;
+        let (member, caller) = replica.running(Inside::State)?;
         let id = (write.flags & RSL_WRITE_ONCE != 0).then_some(RequestId { client: write.client, number: write.number });
-        let (is_at_leader, required_version) = (write.flags & RSL_WRITE_AT_LEADER != 0, write.required_version);
+        let is_at_leader = write.flags & RSL_WRITE_AT_LEADER != 0;
+        let required_version = write.required_version;
         let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
         // A long command that the queue has no room for is not even copied. For a short command, the check would cost
         // more than the copy.
@@ -138,7 +142,8 @@ pub unsafe extern "C" fn rsl_replica_write_many(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
-        let (done, (member, caller)) = (Done::new(done, ctx)?, replica.running(Inside::State)?);
+        let done = Done::new(done, ctx)?;
+        let (member, caller) = replica.running(Inside::State)?;
         let copy = |command: &rsl_slice| {
             // SAFETY: as the caller promises.
             let bytes = unsafe { guard::items(command.bytes, command.len) }.map_err(|fail| fail.about("commands"))?;
@@ -178,7 +183,8 @@ pub unsafe extern "C" fn rsl_replica_read(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
-        let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
+        let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
+        let context = Opaque::new(ctx);
         replica.spawn_wait((done, ctx), async move |member| {
             let (lent, position) = bindings::read(&member, |foreign| lend(read, context, foreign)).await?;
             lent.map(|()| position).map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))

@@ -84,7 +84,9 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let log = super::logs::open(table);
     let settings = bindings::with_log(named.settings().map_err(wrong_setting)?, log);
     let store = if table.is_on_disk() { named.make_store().map_err(failed)? } else { PathBuf::new() };
-    let (caller, first, again) = (Caller::start(table)?, table.create(&store), Arc::clone(table));
+    let caller = Caller::start(table)?;
+    let first = table.create(&store);
+    let again = Arc::clone(table);
     first.state().map_err(failed)?;
     let settings = bindings::with_completions(settings, caller.stopwatch());
     let create =
@@ -217,7 +219,8 @@ pub unsafe extern "C" fn rsl_replica_get_members(
         let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
         let (members, leader) = replica.running(Inside::State).map(|(own, _)| (own.members(), own.leader()))?;
         for member in members {
-            let (id, address) = (c_text(&member.id().to_string()), c_text(member.client_address()));
+            let id = c_text(&member.id().to_string());
+            let address = c_text(member.client_address());
             let member = rsl_replica_member {
                 id: id.as_ptr(),
                 client_address: address.as_ptr(),

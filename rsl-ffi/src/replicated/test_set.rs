@@ -45,7 +45,8 @@ impl Drop for Emptied<'_> {
 
 impl rsl_test_set {
     fn index(&self, member: u32) -> Result<usize, Fail> {
-        let (member, count) = (member as usize, self.slots.len());
+        let member = member as usize;
+        let count = self.slots.len();
         (member < count).then_some(member).ok_or_else(|| {
             Fail::argument(format!("there is no member {member}: the set has {count}, from 0 on"))
         })
@@ -111,10 +112,12 @@ pub unsafe extern "C" fn rsl_test_set_start(
             Inside::Nothing.at_most()?;
             // SAFETY: as the caller promises.
             let (named, out) = unsafe { (named(settings, count)?, guard::out(set)) };
-            let (out, adjust) = (out.map_err(|fail| fail.about("set"))?, named.for_test_set().map_err(wrong_setting)?);
+            let out = out.map_err(|fail| fail.about("set"))?;
+            let adjust = named.for_test_set().map_err(wrong_setting)?;
             let members = u8::try_from(members).ok().filter(|members| (1..255).contains(members));
             let members = members.ok_or_else(|| Fail::argument("a test set has 1 to 254 members"))?;
-            let (caller, log) = (Caller::start(&table)?, super::logs::open(&table));
+            let caller = Caller::start(&table)?;
+            let log = super::logs::open(&table);
             let kind = (table.is_on_disk().then_some(Store::note as _), table.objects());
             let open = move |store: &Path| {
                 let created = table.create(store);
@@ -289,7 +292,8 @@ pub unsafe extern "C" fn rsl_test_set_shake(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [set = borrow(set)] {
-        let (command, view) = (drawer(draw, ctx)?, viewer(view, ctx)?);
+        let command = drawer(draw, ctx)?;
+        let view = viewer(view, ctx)?;
         set.change(None, async |set| set.shake(seed, faults, command, view).await)?.map_err(failed)
     })
 }

@@ -49,7 +49,8 @@ impl Drop for Wait {
 
 impl Wait {
     pub(super) fn open() -> Wait {
-        let ((sender, cancelled), mut open) = (oneshot::channel(), OPEN.lock());
+        let (sender, cancelled) = oneshot::channel();
+        let mut open = OPEN.lock();
         open.last += 1;
         let number = open.last;
         open.waits.insert(number, sender);

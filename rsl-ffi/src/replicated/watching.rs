@@ -25,7 +25,9 @@ async fn portion(
     timeout_ms: u32,
     position: fn(&Stream<Foreign>) -> Position,
 ) -> Result<Outcome, StreamError> {
-    let (mut stream, mut outcome, mut next_positions) = (member.stream(from), Outcome::default(), Vec::new());
+    let mut stream = member.stream(from);
+    let mut outcome = Outcome::default();
+    let mut next_positions = Vec::new();
     let first = tokio::time::timeout(Duration::from_millis(timeout_ms.into()), bindings::next(&mut stream));
     let mut found = first.await.ok().transpose()?;
     if found.is_none() && bindings::is_cut_off(member) {
@@ -84,7 +86,8 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
     guard!(caught, [replica = borrow(replica)] {
         // SAFETY: as the caller promises.
         let from = unsafe { from_or_null.as_ref() }.map(|from| Position::from(*from));
-        let (read, context) = (read.ok_or_else(|| Fail::argument("read: is NULL"))?, Opaque::new(ctx));
+        let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
+        let context = Opaque::new(ctx);
         replica.spawn_wait((done, ctx), async move |member| {
             if let Some(from) = from
                 && bindings::has_reached(&member, from).await?

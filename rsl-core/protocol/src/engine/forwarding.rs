@@ -146,7 +146,9 @@ impl Forwarder {
         let is_over = |batch: &Batch| batch.has_arrived && batch.writes.iter().all(Option::is_none);
         let over: Vec<u64> =
             self.sent.iter().filter(|(_, batch)| is_over(batch)).map(|(number, _)| *number).collect();
-        over.into_iter().for_each(|number| drop(self.remove(number)));
+        for number in over {
+            self.remove(number);
+        }
     }
 
     /// Gives up the batches whose `ForwardPlaced` message was lost, once the bytes of one of their requests have
@@ -161,7 +163,9 @@ impl Forwarder {
         };
         let lost: Vec<u64> =
             self.sent.iter().filter(|(_, batch)| is_lost(batch)).map(|(number, _)| *number).collect();
-        lost.into_iter().for_each(|number| self.give_back(number, Fate::Unknown));
+        for number in lost {
+            self.give_back(number, Fate::Unknown);
+        }
     }
 
     /// The numbers of the batches that the primary may not have received, newest first.
@@ -311,7 +315,8 @@ impl Forwarder {
                 }
             }
         }
-        (self.term, self.last) = (term, 0);
+        self.term = term;
+        self.last = 0;
     }
 
     fn make_batch(&mut self, cx: &Context) -> u64 {
@@ -365,7 +370,8 @@ impl Forwarder {
 
     /// Handles a message in which the primary of the present term reports on forwarded batches.
     pub(super) fn on_receipt(&mut self, cx: &Context, receipt: Named) {
-        let (run, is_current) = (cx.run, self.term == cx.term());
+        let run = cx.run;
+        let is_current = self.term == cx.term();
         match receipt {
             Named::ForwardsEnded(_, proposed) => {
                 self.ended = Some(cx.term());

@@ -98,7 +98,10 @@ impl Handover {
     }
 
     pub(super) const fn role_changed(&mut self) {
-        (self.successor, self.asks_at, self.outbids, self.needs_vote) = (None, None, false, false);
+        self.successor = None;
+        self.asks_at = None;
+        self.outbids = false;
+        self.needs_vote = false;
     }
 
     pub(super) const fn name_successor(&mut self, member: MemberId) {
@@ -176,8 +179,9 @@ impl Handover {
         if begins {
             let longest = cx.election_delay * LONGEST_PAUSE;
             let last = if cx.now.since(self.outbids_after) < longest { self.pause } else { Duration::ZERO };
-            (self.outbids, self.needs_vote, self.pause) =
-                (true, true, (last * 2).clamp(cx.election_delay, longest));
+            self.outbids = true;
+            self.needs_vote = true;
+            self.pause = (last * 2).clamp(cx.election_delay, longest);
         }
         begins
     }
@@ -210,11 +214,13 @@ impl Handover {
         // A draining primary proposes no empty vote. Outbidding needs one, and would hold the queued requests for ever.
         self.outbids &= !proposer.is_draining();
         let Some(successor) = &mut self.successor else { return };
-        let (member, newest) = (successor.member, cx.accepted.position());
+        let member = successor.member;
+        let newest = cx.accepted.position();
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
         if cx.now >= successor.until {
             // The `TakeOver` message may still be on its way. The next vote makes that message void.
-            (self.successor, self.needs_vote) = (None, true);
+            self.successor = None;
+            self.needs_vote = true;
             tracing::warn!(%member, "this member has not taken over: it is busy or frozen, declines to lead, or runs a release that knows no handover");
         } else if !proposer.has_votes_in_flight()
             && acknowledged == Some(newest.decree)

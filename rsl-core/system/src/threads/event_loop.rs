@@ -246,7 +246,9 @@ impl EventLoop {
         let event_loop = Arc::clone(self);
         self.threads.start(std::thread::Builder::new().name("rsl loops".to_owned()), move || {
             let poll = event_loop.unattended.lock().take();
-            poll.into_iter().for_each(|poll| event_loop.run(poll));
+            if let Some(poll) = poll {
+                event_loop.run(poll);
+            }
         })
     }
 
@@ -419,7 +421,8 @@ mod tests {
     /// A turn that was postponed does not come at its first time, and one that was brought forward does not wait.
     #[test]
     fn the_last_time_that_a_client_names_counts() {
-        let ((says, said), (tell, told)) = (mpsc::channel(), mpsc::channel());
+        let (says, said) = mpsc::channel();
+        let (tell, told) = mpsc::channel();
         let ms = Duration::from_millis;
         let mut clients = Clients::default();
         clients.all.insert(1, Hosted { client: Box::new(Told(says, told)), wakes_at: None, timer: None });
@@ -450,7 +453,8 @@ mod tests {
     fn turns_follow_wake_ups_and_timers() {
         let loops = EventLoops::new(&Arc::default());
         let client = || {
-            let ((says, said), (tell, told)) = (mpsc::channel(), mpsc::channel());
+            let (says, said) = mpsc::channel();
+            let (tell, told) = mpsc::channel();
             let place = loops.place().unwrap();
             (place.clone(), said, tell, move || place.start(Box::new(Told(says, told))))
         };

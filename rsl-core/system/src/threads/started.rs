@@ -33,7 +33,9 @@ impl Threads {
         let left = others.map(|thread| thread.name().unwrap_or_default().to_owned()).collect();
         drop(started);
         // A panic was reported where it happened.
-        finished.into_iter().for_each(|thread| drop(thread.join()));
+        for thread in finished {
+            drop(thread.join());
+        }
         left
     }
 

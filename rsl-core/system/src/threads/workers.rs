@@ -89,7 +89,8 @@ impl Sleeper for Workers {
 
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (queued, threads) = (self.queue.len(), self.threads);
+        let queued = self.queue.len();
+        let threads = self.threads;
         f.debug_struct("State").field("queued", &queued).field("threads", &threads).finish_non_exhaustive()
     }
 }
@@ -112,8 +113,10 @@ impl Workers {
         usual: usize,
         is_for_callbacks: bool,
     ) -> Arc<Workers> {
-        let (threads, state, work, keeper) =
-            (Arc::clone(threads), Mutex::default(), Condvar::new(), Condvar::new());
+        let threads = Arc::clone(threads);
+        let state = Mutex::default();
+        let work = Condvar::new();
+        let keeper = Condvar::new();
         Arc::new(Workers { threads, name, usual, is_for_callbacks, state, work, keeper })
     }
 
@@ -276,7 +279,8 @@ impl fmt::Debug for Task {
 impl Task {
     /// A task whose `body` does the pending work. `body` returns true when the task has ended, and is then dropped.
     pub fn new(workers: &Arc<Workers>, body: impl FnMut() -> bool + Send + 'static) -> Arc<Task> {
-        let (state, body) = (AtomicU8::new(IDLE_TASK), Mutex::new(Some(Box::new(body) as _)));
+        let state = AtomicU8::new(IDLE_TASK);
+        let body = Mutex::new(Some(Box::new(body) as _));
         Arc::new(Task { workers: Arc::clone(workers), state, body, timer: Mutex::default() })
     }
 
@@ -372,7 +376,8 @@ mod tests {
             workers.run(Box::new(move || _ = all.wait())).unwrap();
         }
         all.wait();
-        let (begun, has_threads) = (Instant::now(), |state: &State| state.threads > 0 || state.keeps);
+        let begun = Instant::now();
+        let has_threads = |state: &State| state.threads > 0 || state.keeps;
         while has_threads(&workers.state.lock()) {
             assert!(begun.elapsed() < LONG);
             workers.dismiss();
@@ -392,7 +397,8 @@ mod tests {
         while !is_quiet(&workers.state.lock()) {
             std::thread::sleep(2 * SPAWN_DELAY);
         }
-        let ((release, hangs), (sender, receiver)) = (mpsc::channel::<()>(), mpsc::channel());
+        let (release, hangs) = mpsc::channel::<()>();
+        let (sender, receiver) = mpsc::channel();
         crate::threads::wake_together(|| {
             workers.run(Box::new(move || assert!(hangs.recv().is_err()))).unwrap();
             workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
@@ -406,8 +412,10 @@ mod tests {
     fn a_task_misses_no_signal() {
         let workers = Workers::new(&Arc::default(), "test", 4);
         static RUNNING_NOW: AtomicUsize = AtomicUsize::new(0);
-        let (wanted, (sender, receiver)) = (Arc::new(AtomicUsize::new(0)), mpsc::channel());
-        let (for_task, mut done) = (Arc::clone(&wanted), 0);
+        let wanted = Arc::new(AtomicUsize::new(0));
+        let (sender, receiver) = mpsc::channel();
+        let for_task = Arc::clone(&wanted);
+        let mut done = 0;
         let task = Task::new(&workers, move || {
             assert_eq!(RUNNING_NOW.fetch_add(1, Ordering::SeqCst), 0);
             let now = for_task.load(Ordering::SeqCst);
