@@ -167,7 +167,7 @@ enum Command {
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
     },
-    /// Run the C and C++ tests under ASAN, UBSAN and Valgrind, and the admission under loom.
+    /// Run the C and C++ tests under ASAN, UBSAN and Valgrind, and the request queue under loom.
     Sanitize {
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]

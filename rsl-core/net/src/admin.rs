@@ -19,8 +19,8 @@ mod tests;
 
 pub use local::LocalServer;
 
-/// The receiver of a copy looks this often whether it is still wanted.
-const LOOK: Duration = Duration::from_millis(50);
+/// The receiver of a copy checks this often whether it is still wanted.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The way to a replica.
 #[derive(Clone, Copy, Debug)]
@@ -92,9 +92,10 @@ pub fn open_copy(way: Way<'_>, request: &Request, timeouts: LearnTimeouts) -> io
     let bytes = request.encode().map_err(io::Error::other)?;
     Ok(match way {
         Way::Port(server, tls) => Box::new(
-            open_stream(server, bytes, timeouts, &LearnCanceller::default(), tls, None)?.polled(LOOK)?,
+            open_stream(server, bytes, timeouts, &LearnCanceller::default(), tls, None)?
+                .polled(CANCEL_POLL_INTERVAL)?,
         ),
-        Way::Socket(path) => Box::new(local::open(path, &bytes, LOOK)?),
+        Way::Socket(path) => Box::new(local::open(path, &bytes, CANCEL_POLL_INTERVAL)?),
     })
 }
 

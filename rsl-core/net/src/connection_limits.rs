@@ -113,7 +113,7 @@ pub(super) struct Held {
 
 /// Whether a new connection is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum AcceptDecision {
     Accept,
     /// Accept it and close this one.
     Replace(usize),
@@ -137,18 +137,18 @@ pub(super) fn judge(
     is_peer: impl Fn(Ipv4Addr) -> bool,
     full: bool,
     scarce: bool,
-) -> Verdict {
+) -> AcceptDecision {
     if is_peer(ip) {
         if !full && !scarce {
-            return Verdict::Accept;
+            return AcceptDecision::Accept;
         }
         let weight =
             |held: &&Held| (held.is_member, is_peer(held.from), held.from != ip, held.heard, held.token);
         return match held.iter().min_by_key(weight) {
-            Some(weakest) if full || !weakest.is_member => Verdict::Replace(weakest.token),
-            None if full => Verdict::Refuse,
+            Some(weakest) if full || !weakest.is_member => AcceptDecision::Replace(weakest.token),
+            None if full => AcceptDecision::Refuse,
             // The last file descriptors are reserved for members.
-            Some(_) | None => Verdict::Accept,
+            Some(_) | None => AcceptDecision::Accept,
         };
     }
     let mut non_members: BTreeMap<Ipv4Addr, usize> = BTreeMap::from([(ip, 0)]);
@@ -157,14 +157,14 @@ pub(super) fn judge(
     }
     let (own, all) = (non_members[&ip], non_members.values().sum::<usize>());
     if !full && !scarce && own < MAX_PER_ADDRESS && all < MAX_NON_MEMBERS {
-        return Verdict::Accept;
+        return AcceptDecision::Accept;
     }
     let greediest = non_members.into_iter().max_by_key(|(from, count)| (*count, *from == ip));
     let greedy = greediest.filter(|(_, count)| *count > own + 1 && own < MAX_PER_ADDRESS);
     let greedy = greedy.map_or(ip, |(greedy, _)| greedy);
     let silent = held.iter().filter(|held| held.from == greedy && !(greedy == ip && held.has_spoken));
     let silent = silent.min_by_key(|held| (held.has_spoken, held.heard));
-    silent.map_or(Verdict::Refuse, |held| Verdict::Replace(held.token))
+    silent.map_or(AcceptDecision::Refuse, |held| AcceptDecision::Replace(held.token))
 }
 
 /// Selects the connection to close when no file descriptor is left: the non-member's that was silent longest.
@@ -225,10 +225,16 @@ mod tests {
         let mut all = [held(1, 1), held(2, 1), held(3, 1), held(4, 2), held(5, 2)];
         all[0].has_spoken = true;
         let ask = |last, full, scarce| judge(ip(last), &all, |_| false, full, scarce);
-        assert_eq!(ask(3, false, false), Verdict::Accept);
-        assert_eq!((ask(3, true, false), ask(3, false, true)), (Verdict::Replace(2), Verdict::Replace(2)));
-        assert_eq!((ask(2, true, false), ask(1, true, false)), (Verdict::Replace(4), Verdict::Replace(2)));
-        assert_eq!(judge(ip(1), &[], |_| false, true, false), Verdict::Refuse);
+        assert_eq!(ask(3, false, false), AcceptDecision::Accept);
+        assert_eq!(
+            (ask(3, true, false), ask(3, false, true)),
+            (AcceptDecision::Replace(2), AcceptDecision::Replace(2))
+        );
+        assert_eq!(
+            (ask(2, true, false), ask(1, true, false)),
+            (AcceptDecision::Replace(4), AcceptDecision::Replace(2))
+        );
+        assert_eq!(judge(ip(1), &[], |_| false, true, false), AcceptDecision::Refuse);
         assert_eq!(least_useful(&all), Some(2));
     }
 
@@ -236,15 +242,15 @@ mod tests {
     #[test]
     fn strangers_are_bounded() {
         let one_address: Vec<Held> = (0..MAX_PER_ADDRESS).map(|token| held(token, 1)).collect();
-        assert_eq!(judge(ip(1), &one_address, |_| false, false, false), Verdict::Replace(0));
+        assert_eq!(judge(ip(1), &one_address, |_| false, false, false), AcceptDecision::Replace(0));
         let spoken: Vec<Held> = one_address.iter().map(|held| Held { has_spoken: true, ..*held }).collect();
-        assert_eq!(judge(ip(1), &spoken, |_| false, false, false), Verdict::Refuse);
-        assert_eq!(judge(ip(1), &one_address, |from| from == ip(1), false, false), Verdict::Accept);
-        assert_eq!(judge(ip(2), &one_address, |_| false, false, false), Verdict::Accept);
+        assert_eq!(judge(ip(1), &spoken, |_| false, false, false), AcceptDecision::Refuse);
+        assert_eq!(judge(ip(1), &one_address, |from| from == ip(1), false, false), AcceptDecision::Accept);
+        assert_eq!(judge(ip(2), &one_address, |_| false, false, false), AcceptDecision::Accept);
         let many: Vec<Held> =
             (0..MAX_NON_MEMBERS).map(|token| held(token, u8::try_from(token % 8).unwrap())).collect();
-        assert_eq!(judge(ip(9), &many, |_| false, false, false), Verdict::Replace(7));
-        assert_eq!(judge(ip(1), &many, |_| false, false, false), Verdict::Replace(1));
+        assert_eq!(judge(ip(9), &many, |_| false, false, false), AcceptDecision::Replace(7));
+        assert_eq!(judge(ip(1), &many, |_| false, false, false), AcceptDecision::Replace(1));
     }
 
     /// The last file descriptors are reserved for members, whose connections stay while there are others [HARD-103].
@@ -254,11 +260,11 @@ mod tests {
         let mut all = vec![held(1, 1), held(2, 2), held(3, 9)];
         all[0].is_member = true;
         all[1].is_member = true;
-        assert_eq!(judge(ip(1), &all, is_peer, false, true), Verdict::Replace(3));
+        assert_eq!(judge(ip(1), &all, is_peer, false, true), AcceptDecision::Replace(3));
         all.pop();
-        assert_eq!(judge(ip(1), &all, is_peer, false, true), Verdict::Accept);
-        assert_eq!(judge(ip(2), &all, is_peer, true, true), Verdict::Replace(2), "its own");
-        assert_eq!(judge(ip(9), &all, is_peer, false, true), Verdict::Refuse);
+        assert_eq!(judge(ip(1), &all, is_peer, false, true), AcceptDecision::Accept);
+        assert_eq!(judge(ip(2), &all, is_peer, true, true), AcceptDecision::Replace(2), "its own");
+        assert_eq!(judge(ip(9), &all, is_peer, false, true), AcceptDecision::Refuse);
         assert_eq!(least_useful(&all), None);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mio::net::TcpStream;
 
 use super::connection::{Closed, Connection};
-use super::connection_limits::{self, CloseReason, ClosedConnections, Held, Verdict};
+use super::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, Held};
 use super::deliver::NetEvent;
 use super::listener::ACCEPT_BUDGET;
 use super::queue::SendQueue;
@@ -190,9 +190,9 @@ impl PacketService {
         let is_peer = |ip| self.is_peer(ip);
         let held = self.held_connections();
         match connection_limits::judge(*remote.ip(), &held, is_peer, full, limits::is_scarce(&socket)) {
-            Verdict::Accept => {}
-            Verdict::Replace(token) => self.evict(now, token),
-            Verdict::Refuse => {
+            AcceptDecision::Accept => {}
+            AcceptDecision::Replace(token) => self.evict(now, token),
+            AcceptDecision::Refuse => {
                 self.stats.refused += 1;
                 self.inbound.closed.count(now, *remote.ip(), CloseReason::Surplus);
                 return;

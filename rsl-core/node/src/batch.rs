@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::engine::{AppendSeq, Event, SaveRequest};
 use crate::files::Files;
 use crate::format::{Progress, Record};
-use crate::node::Mark;
+use crate::node::MetadataWrite;
 use crate::storage::{LogWriteError, LogWriter};
 use crate::types::{Decree, Instant};
 
@@ -13,7 +13,7 @@ use crate::types::{Decree, Instant};
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Changes of the directory's small files, written before the records.
-    pub marks: Vec<Mark>,
+    pub metadata_writes: Vec<MetadataWrite>,
     /// The records. A record that begins a new log file comes with the name of that file [STOR-23].
     pub records: Vec<(Record, Option<Decree>)>,
     /// The sequence number of the last record.
@@ -28,7 +28,7 @@ pub struct Batch {
 
 impl Batch {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.marks.is_empty()
+        self.metadata_writes.is_empty()
             && self.records.is_empty()
             && self.progress.is_none()
             && self.defunct.is_none()
@@ -60,22 +60,25 @@ pub struct Written {
     pub(crate) members: Option<(Box<SaveRequest>, bool)>,
     /// A committed decree that the log holds durably.
     pub(crate) held: Option<Decree>,
-    /// The number of marks.
-    pub(crate) marks: usize,
+    /// The number of metadata writes.
+    pub(crate) metadata_writes: usize,
 }
 
 impl Appended {
-    /// Writes the marks of the batches, appends their records, and writes a member set.
+    /// Writes the metadata of the batches, appends their records, and writes a member set.
     ///
     /// # Errors
     /// When the log has failed.
     pub fn new(files: &Files, log: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
         let mut all = Appended::default();
         for batch in batches {
-            all.written.marks += batch.marks.len();
-            batch.marks.into_iter().try_for_each(|mark| mark.write(files)).map_err(|error| {
-                LogWriteError { path: files.directory().path().to_owned(), reason: error.to_string() }
-            })?;
+            all.written.metadata_writes += batch.metadata_writes.len();
+            batch.metadata_writes.into_iter().try_for_each(|change| change.write(files)).map_err(
+                |error| LogWriteError {
+                    path: files.directory().path().to_owned(),
+                    reason: error.to_string(),
+                },
+            )?;
             batch.records.iter().try_for_each(|(record, new_log)| log.append(record, *new_log))?;
             all.written.through = batch.through.or(all.written.through);
             all.defunct = batch.defunct.or(all.defunct);

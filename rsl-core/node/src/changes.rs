@@ -11,7 +11,7 @@ use crate::engine::{Absence, Probe, Status};
 use crate::node::is_same_place;
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
-use crate::wire::{Announcement, Standing};
+use crate::wire::{Announcement, VotingStatus};
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
@@ -247,8 +247,8 @@ impl Change {
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
         let is_untold = |(member, answer): &Probe| {
-            let standing = answer.and_then(|(_, announcement)| announcement?.standing);
-            standing == Some(Standing::InDoubt) && !told.contains(member)
+            let voting_status = answer.and_then(|(_, announcement)| announcement?.voting_status);
+            voting_status == Some(VotingStatus::InDoubt) && !told.contains(member)
         };
         let counted = probes.iter().map(|probe| if is_untold(probe) { (probe.0, None) } else { *probe });
         (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
@@ -296,7 +296,7 @@ impl Change {
         if (is_guarded || follows_one(*last)) && !is_next {
             return Err(Refused::NotPrimary);
         }
-        state.admission.change(Arc::new(self.members), state.progress.version(), cookie)?;
+        state.request_queue.change(Arc::new(self.members), state.progress.version(), cookie)?;
         if is_guarded {
             *last = term;
         }

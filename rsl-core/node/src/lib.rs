@@ -4,7 +4,7 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | [`ReplicaNode`] | takes a [`NodeEvent`], returns [`Action`]s: engine, identity, outbox, marks, batching, version 7, readiness |
+//! | [`ReplicaNode`] | takes a [`NodeEvent`], returns [`Action`]s: engine, identity, outbox, metadata, batching, version 7, readiness |
 //! | [`ExecutionOrder`], [`Executor`] | call the application: decrees, notifications, saves, copies of a state on disk |
 //! | [`Change`] | asks the members that a change names |
 //! | [`Batch`] | the records of a turn, and the small files that are written with them |
@@ -34,13 +34,13 @@ pub use execution::{
     Step, WholeState,
 };
 pub use node::{
-    Action, AnyNode, CookieMaker, Environment, LegacyNode, Mark, NodeEvent, NodeSettings, Observation, Offer,
-    Order, OtherCore, ReplicaNode, ServiceStatus, Sources, Wish, WishState, check_list, edited, is_met,
-    is_same_place, named_by,
+    Action, AnyNode, CookieMaker, Environment, LegacyNode, MetadataWrite, NodeEvent, NodeSettings,
+    Observation, Offer, Order, OtherCore, ReplicaNode, ServiceStatus, Sources, Wish, WishState, check_list,
+    edited, is_met, is_same_place, named_by,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;
 pub use shared::{
-    Admission, CLOCK_TOLERANCE, CallbackLock, Checks, Cookie, Grouping, Inside, NodeState, Progress, Refused,
-    ServiceState, Stopwatch, Stored, samples_differ,
+    CLOCK_TOLERANCE, CallbackLock, Checks, Cookie, Grouping, Inside, NodeState, Progress, Refused,
+    RequestQueue, ServiceState, Stopwatch, Stored, samples_differ,
 };

@@ -48,7 +48,7 @@ pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Node {
     pub(crate) fn admits_requests(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.state.admission.is_open())
+        self.process.as_ref().is_some_and(|process| process.state.request_queue.is_open())
     }
 
     /// Whether the member has stopped, because its history or state differs from that of the others.

@@ -6,7 +6,7 @@ use super::disk::Crash;
 use super::network::End;
 use super::plan::at_least;
 use super::service::Store;
-use super::soundness::Standing;
+use super::soundness::Soundness;
 use super::start::{NoStart, Start};
 use super::world::{Check, Event, World};
 use super::written::Written;
@@ -93,7 +93,7 @@ impl World<'_> {
             list: known.list.as_deref().filter(|_| is_listed),
             has_suffered: known.has_suffered,
             has_lost_way_back: known.has_lost_way_back,
-            standing: known.standing,
+            soundness: known.soundness,
             now: self.now,
         };
         let version = known.version;
@@ -108,7 +108,7 @@ impl World<'_> {
                 self.counts.relearned += u64::from(process.relearns);
                 self.counts.repaired += u64::from(process.is_repaired);
                 if process.relearns || process.is_repaired {
-                    known.standing = Standing::Lost;
+                    known.soundness = Soundness::Lost;
                 }
                 if self.plan.journal.is_some() && !process.must_relearn() {
                     self.checker.journal_has_all(node);
@@ -153,7 +153,7 @@ impl World<'_> {
                 known.disk.crash(Crash::Kill, &mut self.rng);
                 if known.disk.is_wounded() {
                     if !known.disk.repair() {
-                        known.standing = Standing::Lost;
+                        known.soundness = Soundness::Lost;
                     }
                 } else if !fails_to_load && self.is_mixed_up() {
                     self.explain_refusal(node, text)?;

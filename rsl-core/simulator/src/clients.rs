@@ -32,7 +32,7 @@ impl World<'_> {
         let nodes = self.nodes[..self.plan.size()].iter().enumerate();
         nodes
             .filter(|(_, node)| {
-                node.process.as_ref().is_some_and(|process| process.state.admission.is_open())
+                node.process.as_ref().is_some_and(|process| process.state.request_queue.is_open())
             })
             .map(|(index, node)| End { node: index, incarnation: node.incarnation })
             .collect()
@@ -93,7 +93,7 @@ impl World<'_> {
     fn write_at_strangers(&mut self) -> Check {
         for node in self.plan.size()..self.nodes.len() {
             let Some(end) = self.end(node) else { continue };
-            if self.process(end).is_some_and(|process| process.state.admission.is_open()) {
+            if self.process(end).is_some_and(|process| process.state.request_queue.is_open()) {
                 let mut payload = self.payload();
                 if self.network.addresses.set_of(node) > 0 {
                     payload = [SECOND_SET_REQUEST.as_bytes(), &payload].concat();
@@ -172,9 +172,9 @@ impl World<'_> {
                     last_decree,
                 }]),
             );
-        } else if process.state.admission.submit(payload, Cookie(token), grouping).is_err() {
+        } else if process.state.request_queue.submit(payload, Cookie(token), grouping).is_err() {
             return false;
-        } else if process.state.admission.is_due() {
+        } else if process.state.request_queue.is_due() {
             self.wake_soon(end);
         }
         self.checker.issued(end.node, token);
@@ -190,8 +190,8 @@ impl World<'_> {
         }
         let tokens: Vec<u64> = requests.iter().map(|(_, cookie)| cookie.0).collect();
         let Some(process) = self.process(end) else { return Ok(()) };
-        if process.state.admission.submit_all(requests).is_ok() {
-            if process.state.admission.is_due() {
+        if process.state.request_queue.submit_all(requests).is_ok() {
+            if process.state.request_queue.is_due() {
                 self.wake_soon(end);
             }
             tokens.into_iter().for_each(|token| self.checker.issued(end.node, token));
@@ -201,7 +201,7 @@ impl World<'_> {
 
     /// Asks a primary to step down, after the requests that it has accepted.
     pub(super) fn relinquish(&mut self, end: End) {
-        if self.process(end).is_some_and(|process| process.state.admission.relinquish()) {
+        if self.process(end).is_some_and(|process| process.state.request_queue.relinquish()) {
             self.wake_soon(end);
         }
     }
@@ -213,7 +213,7 @@ impl World<'_> {
         let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
         if process.state.forward(write).is_ok() {
             process.forwarded.insert(token);
-            if process.state.admission.is_due() {
+            if process.state.request_queue.is_due() {
                 self.wake_soon(end);
             }
             self.checker.issued(end.node, token);
@@ -268,7 +268,7 @@ impl World<'_> {
         let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
         let Some(service) = process.machine.service() else { return };
         let time = process.state.service.time(wall, process.clock.shows(now));
-        let (request, pause) = service.poll_alarm(time, process.state.admission.is_open());
+        let (request, pause) = service.poll_alarm(time, process.state.request_queue.is_open());
         process.alarm_at = now + pause;
         self.after(pause, Event::Alarm(end, now + pause));
         if let Some(request) = request {

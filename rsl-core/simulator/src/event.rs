@@ -73,7 +73,7 @@ pub(super) enum Event {
     Review,
     Heal,
     /// The liveness phase checks whether its goal is reached.
-    Look,
+    PollLiveness,
     /// The operator restarts legacy replicas that are stuck.
     Care,
 }

@@ -97,7 +97,7 @@ impl World<'_> {
                 open.all(|token| is_late && process.forwarded.contains(token))
             }
             Task::Forward => self.checker.has_acknowledged(examination.token),
-            Task::TakeOver => process.node.role() == Role::Primary && process.state.admission.is_open(),
+            Task::TakeOver => process.node.role() == Role::Primary && process.state.request_queue.is_open(),
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) enum Procedure {
 
 /// The member `own` while it takes requests, or the primary that it follows.
 fn leader(process: &Process, own: MemberId) -> Option<MemberId> {
-    if process.state.admission.is_open() {
+    if process.state.request_queue.is_open() {
         return Some(own);
     }
     let follows = process.state.progress.role() == Role::Secondary;

@@ -40,7 +40,7 @@ impl World<'_> {
         } else if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
             self.lose_minority();
         }
-        self.after(Duration::from_millis(50), Event::Look);
+        self.after(Duration::from_millis(50), Event::PollLiveness);
         if self.plan.models.contains(&true) {
             self.after(self.plan.patience() / 2, Event::Care);
         }
@@ -132,7 +132,7 @@ impl World<'_> {
     }
 
     /// Advances the liveness phase when its goal is reached, and fails when its time is up.
-    pub(super) fn look(&mut self) -> Check {
+    pub(super) fn poll_liveness(&mut self) -> Check {
         if !matches!(self.phase, Phase::Outage(_) | Phase::Recovery(_)) {
             self.restart_without_files();
             self.vouch_where_needed();
@@ -186,7 +186,7 @@ impl World<'_> {
                 }
             }
         }
-        self.after(Duration::from_millis(50), Event::Look);
+        self.after(Duration::from_millis(50), Event::PollLiveness);
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl World<'_> {
                 format!(
                     "{}{:?} {:?} in {} v{} accepted {} promised {} passed {} executed {} log {:?} unready {wait:?}",
                     if process.node.is_legacy() { "model " } else { "" },
-                    node.standing,
+                    node.soundness,
                     status.role,
                     status.configuration,
                     status.version,

@@ -8,7 +8,7 @@ use super::plan::Fault;
 use super::process::DIRECTORY;
 use super::rng::Rng;
 use super::slips::record_of;
-use super::soundness::{Standing, nodes_of};
+use super::soundness::{Soundness, nodes_of};
 use super::world::World;
 use super::written::Written;
 use rsl_core_protocol::types::Decree;
@@ -108,7 +108,7 @@ impl World<'_> {
     }
 
     pub(super) fn note_loss(&mut self, node: usize, loss: Loss) {
-        self.nodes[node].standing = Standing::Lost;
+        self.nodes[node].soundness = Soundness::Lost;
         self.nodes[node].has_suffered = true;
         self.nodes[node].has_lost_way_back = loss != Loss::Disk && self.release.has_reached(node);
         self.nodes[node].needs_progress =
@@ -135,7 +135,7 @@ impl World<'_> {
         let calls = |other: &super::world::Node| {
             other.process.as_ref().is_some_and(|run| {
                 let status = run.node.status();
-                run.state.admission.is_open()
+                run.state.request_queue.is_open()
                     && run.frozen_until <= self.now
                     && status.configuration == status.state_configuration
                     && nodes_of(&status.state_members).contains(&node)

@@ -11,8 +11,8 @@ use super::plan::Plan;
 use super::service::{Build, Executed, Flaw, Service, Store, digest_of_saved};
 use rsl_core_node::replicated::DueDigest;
 use rsl_core_node::{
-    Admission, CallbackLock, Checks, Cookie, ExecutionDriver, Executor, Host, NodeState, Notification, Proof,
-    Refused, Snapshot,
+    CallbackLock, Checks, Cookie, ExecutionDriver, Executor, Host, NodeState, Notification, Proof, Refused,
+    RequestQueue, Snapshot,
 };
 use rsl_core_protocol::engine::{Event, StopReason};
 use rsl_core_protocol::types::{Decree, Instant};
@@ -68,8 +68,9 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(plan: &Plan, store: &Store, build: &Build, now: Instant) -> Machine {
-        let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
-        let state = Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default()));
+        let request_queue = RequestQueue::new(plan.node.queue_limit, plan.settings.max_vote_len);
+        let state =
+            Arc::new(NodeState::new(request_queue, plan.node.execution_limit, CallbackLock::default()));
         let (service, shared) = (plan.service, &state.service);
         shared.configure(Checks {
             digest_since_version: build.digest_since(),

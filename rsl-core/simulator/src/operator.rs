@@ -12,7 +12,7 @@ use super::checker::Violation;
 use super::network::End;
 use super::plan::{member, member_set, node_at, node_of};
 use super::process::{DIRECTORY, Process};
-use super::soundness::{Standing, nodes_of};
+use super::soundness::{Soundness, nodes_of};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_node::{Cookie, NodeEvent};
 use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
@@ -316,7 +316,7 @@ impl World<'_> {
             .process
             .as_ref()
             .is_some_and(|run| run.must_relearn() && !run.files.directory().is_vouched());
-        if known.standing == Standing::New && waits {
+        if known.soundness == Soundness::New && waits {
             self.give_word(node);
         }
     }
@@ -336,7 +336,7 @@ impl World<'_> {
         let is_begun = self
             .nodes
             .iter()
-            .any(|node| node.standing != Standing::New || node.process.as_ref().is_some_and(has_promised));
+            .any(|node| node.soundness != Soundness::New || node.process.as_ref().is_some_and(has_promised));
         let may_vote =
             |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
         // A sound majority admits new directories without an operator.

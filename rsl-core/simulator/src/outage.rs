@@ -30,11 +30,11 @@ pub(super) struct Outage {
     until: Instant,
     /// When the present pause in the answers began, and the set's progress at that time.
     since: Instant,
-    before: Option<Mark>,
+    before: Option<ProgressSample>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Mark {
+struct ProgressSample {
     acknowledged: u64,
     chosen: Decree,
     copied: u64,
@@ -145,8 +145,8 @@ impl World<'_> {
         }
     }
 
-    fn mark(&self) -> Mark {
-        Mark {
+    fn sample_progress(&self) -> ProgressSample {
+        ProgressSample {
             acknowledged: self.checker.acknowledged(),
             chosen: self.checker.history.last_chosen(),
             copied: self.counts.copied,
@@ -178,7 +178,7 @@ impl World<'_> {
     }
 
     pub(super) fn watch_outage(&mut self, mut outage: Outage) -> Check {
-        let now = self.mark();
+        let now = self.sample_progress();
         // "No majority runs": a change of the members that was under way can leave too few of them.
         if !self.has_sound_majority() {
             self.repair_outside();

@@ -10,7 +10,7 @@ use super::operator::invitations;
 use super::plan::node_of;
 use super::process::{CallbackTask, Process};
 use super::world::{Check, Event, MAX_SPINS, World};
-use rsl_core_node::files::look;
+use rsl_core_node::files::check_directory;
 use rsl_core_node::{Action, NodeEvent, Observation};
 use rsl_core_protocol::engine::{AppendSeq, ConnectionId, Destination, Event as EngineEvent, Report, Role};
 use rsl_core_protocol::format::Record;
@@ -21,7 +21,7 @@ use rsl_core_protocol::wire::Message;
 #[derive(Debug)]
 pub(super) enum FileTask {
     StoreIdentity,
-    Look,
+    CheckDirectory,
     CleanUp,
     Scrub,
 }
@@ -113,7 +113,7 @@ impl World<'_> {
         if self.process(end).is_some() {
             self.update_seen(node);
             self.watch_slips(node)?;
-            self.note_standing(node);
+            self.note_soundness(node);
             self.note_invitations(end, &invitations);
             self.rest(end);
         }
@@ -209,7 +209,7 @@ impl World<'_> {
         let (node, now, id) = (end.node, self.now, self.id_of(end.node));
         let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
         match action {
-            Action::Look => self.begin_file_task(end, FileTask::Look),
+            Action::CheckDirectory => self.begin_file_task(end, FileTask::CheckDirectory),
             Action::StoreIdentity => self.begin_file_task(end, FileTask::StoreIdentity),
             Action::Announce(identity) => {
                 let settled = identity.0.claim.settled;
@@ -290,9 +290,9 @@ impl World<'_> {
         let Some(process) = self.process(end) else { return Ok(()) };
         match task {
             FileTask::StoreIdentity => self.store_identity(end),
-            FileTask::Look => {
-                let sight = look(&process.files, &process.state);
-                self.handle(end, NodeEvent::Looked(Some(sight)))?;
+            FileTask::CheckDirectory => {
+                let check = check_directory(&process.files, &process.state);
+                self.handle(end, NodeEvent::DirectoryChecked(Some(check)))?;
                 self.rest(end);
             }
             FileTask::CleanUp => process.files.clean_up(),

@@ -7,7 +7,7 @@ use super::checker::Violation;
 use super::disk::{Crash, Loss, SimDisk};
 use super::plan::{member, node};
 use super::process::DIRECTORY;
-use super::soundness::Standing;
+use super::soundness::Soundness;
 use super::tools::{NEW_SET_DIRECTORY, NoSet, Workstation};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
@@ -112,8 +112,8 @@ impl World<'_> {
             self.undo_restore(node);
         }
         self.account_for_small_file(node);
-        if self.nodes[node].standing == Standing::Sound && record_of(&self.nodes[node].disk).is_none() {
-            self.nodes[node].standing = Standing::Lost;
+        if self.nodes[node].soundness == Soundness::Sound && record_of(&self.nodes[node].disk).is_none() {
+            self.nodes[node].soundness = Soundness::Lost;
         }
     }
 

@@ -9,7 +9,7 @@ use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// Whether a directory has all that its member has promised and acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Soundness {
     /// The member has never voted, and so has lost nothing. The set cannot know that.
     New,
     /// The directory has every promise and every acknowledged vote.
@@ -30,7 +30,7 @@ pub(super) fn voters_of(members: &MemberSet) -> Vec<usize> {
 
 impl World<'_> {
     /// Marks a member as sound once it votes, and would also be allowed to vote after a restart.
-    pub(super) fn note_standing(&mut self, node: usize) {
+    pub(super) fn note_soundness(&mut self, node: usize) {
         let known = &mut self.nodes[node];
         known.has_lost_store &= known.process.as_ref().is_none_or(|run| run.state.progress.lacks_state());
         if self.checker.has_voted(node)
@@ -39,14 +39,14 @@ impl World<'_> {
                 .as_ref()
                 .is_some_and(|run| run.node.engine().and_then(|engine| engine.return_mark()).is_none())
         {
-            known.standing = Standing::Sound;
+            known.soundness = Soundness::Sound;
         }
     }
 
     /// Whether a node has lost nothing, has no damage that it may find later, and tells the truth.
     pub(super) fn is_intact(&self, node: usize) -> bool {
         let known = &self.nodes[node];
-        known.standing != Standing::Lost
+        known.soundness != Soundness::Lost
             && !known.has_lost_store
             && !known.slips.has_deleted_files()
             && !known.disk.has_damaged_file()
@@ -55,7 +55,7 @@ impl World<'_> {
 
     /// Whether a node is intact and has voted.
     pub(super) fn is_sound(&self, node: usize) -> bool {
-        self.is_intact(node) && self.nodes[node].standing == Standing::Sound
+        self.is_intact(node) && self.nodes[node].soundness == Soundness::Sound
     }
 
     /// The voters of each configuration that the set depends on. These are the newest one and its predecessors, back to the latest in which

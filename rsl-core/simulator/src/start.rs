@@ -13,7 +13,7 @@ use super::plan::{Defaults, Plan};
 use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::rng::Rng;
 use super::service::{Build, Store};
-use super::soundness::Standing;
+use super::soundness::Soundness;
 use legacy_model::LegacyModel;
 use rsl_core_node::files::{FileSettings, StoppedTimer};
 use rsl_core_node::start::{self, OtherRestore, StartError, Started};
@@ -84,7 +84,7 @@ pub(super) struct Start<'a> {
     /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
     pub(super) has_lost_way_back: bool,
-    pub(super) standing: Standing,
+    pub(super) soundness: Soundness,
     pub(super) now: Instant,
 }
 
@@ -100,7 +100,7 @@ impl Start<'_> {
             if is_mixed_up
                 || self.disk.is_wounded()
                 || self.refused_loads > 0
-                || self.standing == Standing::Lost
+                || self.soundness == Soundness::Lost
             {
                 return NoStart::Refused(text);
             }
@@ -114,7 +114,7 @@ impl Start<'_> {
         let Found { mut started, machine, clock, mailbox } = match found {
             _ if self.disk.is_off() => return Err(NoStart::Disk),
             Ok(found) => found,
-            Err(StartError::Mismatch(_)) if self.has_suffered || self.standing != Standing::Sound => {
+            Err(StartError::Mismatch(_)) if self.has_suffered || self.soundness != Soundness::Sound => {
                 return Err(NoStart::Store);
             }
             Err(StartError::Mismatch(mismatch)) => {
@@ -367,7 +367,7 @@ impl Start<'_> {
             .notes
             .iter()
             .find(notices_loss)
-            .filter(|_| self.standing == Standing::Sound && !self.has_suffered)
+            .filter(|_| self.soundness == Soundness::Sound && !self.has_suffered)
         {
             return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
         }

@@ -55,7 +55,7 @@ enum Fault {
 impl World<'_> {
     pub(super) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
         if copy.received.is_none() {
-            self.look_at_attempts(end, &mut copy);
+            self.poll_attempts(end, &mut copy);
             copy.is_loaded = false;
         }
         self.prepare_call(end.node);
@@ -102,7 +102,7 @@ impl World<'_> {
     }
 
     /// Lets the sources send until one has finished its answer. If none has, the node may begin another attempt.
-    fn look_at_attempts(&mut self, end: End, copy: &mut StateCopy) {
+    fn poll_attempts(&mut self, end: End, copy: &mut StateCopy) {
         copy.connections.retain(|connection| !connection.watch.has_ended());
         copy.received = copy
             .connections
@@ -115,7 +115,7 @@ impl World<'_> {
         let machine_at = |address| self.network.addresses.find(end.node, address);
         let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
         let sources = || process.node.state_sources(links).into_iter().filter_map(machine_at).collect();
-        let Some((source, watch)) = attempts.look(process.clock.shows(now), sources) else { return };
+        let Some((source, watch)) = attempts.poll(process.clock.shows(now), sources) else { return };
         let fault = (!self.is_healed() && self.rng.chance(2 * STALLS_PER_MILLE)).then(|| {
             let after = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);
             (self.rng.pick(&[Fault::Silence, Fault::Hang]), now + after)

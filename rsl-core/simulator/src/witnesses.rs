@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::network::End;
 use super::plan::member;
 use super::slips::record_of;
-use super::soundness::{Standing, nodes_of};
+use super::soundness::{Soundness, nodes_of};
 use super::world::World;
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Kind, Message, Named};
@@ -95,7 +95,7 @@ impl World<'_> {
         let known = &mut self.nodes[node];
         if known.process.as_ref().is_some_and(|run| run.must_relearn()) {
             known.witnesses.old = None;
-        } else if known.standing == Standing::Sound && known.witnesses.old.is_none() {
+        } else if known.soundness == Soundness::Sound && known.witnesses.old.is_none() {
             known.witnesses.is_undetectable = false;
         }
     }

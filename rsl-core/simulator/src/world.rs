@@ -24,7 +24,7 @@ use super::releases::Release;
 use super::rng::Rng;
 use super::service::{Build, Store};
 use super::slips::Slips;
-use super::soundness::Standing;
+use super::soundness::Soundness;
 use super::trace::Trace;
 use super::witnesses::Witnesses;
 use super::written::Written;
@@ -77,7 +77,7 @@ pub(super) struct Node {
     pub(super) loaded_at: Option<Instant>,
     pub(super) incarnation: u64,
     pub(super) conditions: Conditions,
-    pub(super) standing: Standing,
+    pub(super) soundness: Soundness,
     pub(super) written: Written,
     /// The name of the newest log file when the last write ended.
     pub(super) durable_log: Option<rsl_core_protocol::types::Decree>,
@@ -270,7 +270,7 @@ impl<'a> World<'a> {
             loaded_at: None,
             incarnation: 0,
             conditions: Conditions::default(),
-            standing: Standing::New,
+            soundness: Soundness::New,
             written: Written::default(),
             durable_log: None,
             has_suffered: false,
@@ -543,7 +543,7 @@ impl<'a> World<'a> {
             }
             Event::Review => self.review_members(),
             Event::Heal => self.heal(),
-            Event::Look => self.look(),
+            Event::PollLiveness => self.poll_liveness(),
             Event::Care => self.care(),
         }
     }

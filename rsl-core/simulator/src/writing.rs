@@ -68,10 +68,10 @@ impl World<'_> {
         let bytes = batches.iter().map(Batch::bytes).sum();
         let lack = process.space.before_append(&process.files, process.clock.shows(now), bytes);
         let progress = batches.iter().rev().find_map(|batch| batch.progress);
-        let has_marks = batches.iter().any(|batch| !batch.marks.is_empty());
+        let has_metadata = batches.iter().any(|batch| !batch.metadata_writes.is_empty());
         let batches = match Appended::new(&process.files, process.log.writer(), batches) {
             Ok(batches) => batches,
-            Err(error) if has_marks => return self.die_of_disk(end, &error).map(|()| None),
+            Err(error) if has_metadata => return self.die_of_disk(end, &error).map(|()| None),
             Err(error) => return Err(Violation::new("STOR-12", format!("node {node}: {error}"))),
         };
         process.write = Some(Write { batches, begun: now, progress, turn: process.last_turn.take() });

@@ -38,7 +38,7 @@
 //!
 //! # One client request
 //!
-//! 1. [`Replica::replicate`] adds the request to the admission and wakes the loop.
+//! 1. [`Replica::replicate`] adds the request to the request queue and wakes the loop.
 //! 2. `ReplicaNode::turn` passes the waiting requests to the engine, which assigns decree and ballot.
 //! 3. `Driver::perform` sends the vote to the peers. Then `Log::submit` has it made durable, and the next turn tells
 //!    the engine.

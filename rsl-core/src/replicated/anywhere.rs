@@ -10,9 +10,9 @@ use crate::node::replicated::{Failure, Kind, Next};
 use crate::replica::{Refused, timer};
 
 /// Only the replica can tell that no leader has taken a write. After the timeout it gets this long to say so.
-const VERDICT: Duration = Duration::from_millis(250);
-/// The pause between two looks at a replica that restores its state.
-const LOOK: Duration = Duration::from_millis(50);
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
+/// The pause between two polls of a replica that restores its state.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), at any member. The command goes to the leader over the set's own connections, and waits through
@@ -56,7 +56,8 @@ impl<A: Replicable> Replicated<A> {
         let request = self.request(kind, command, Some(until)).await?;
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
         loop {
-            let (call, run) = (machine.calls.begin_until(until + VERDICT), machine.progress.borrow().run);
+            let (call, run) =
+                (machine.calls.begin_until(until + REFUSAL_TIMEOUT), machine.progress.borrow().run);
             let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
             // A replica that restores its state would hold the request for that long, and nobody could say that it was not taken.
             let is_restoring = self.0.replica.shared().is_starting();
@@ -81,9 +82,10 @@ impl<A: Replicable> Replicated<A> {
                     call.withdraw();
                     let mut progress = self.progress();
                     let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);
-                    let look_at = if is_restoring { until.min(Instant::now() + LOOK) } else { until };
+                    let poll_at =
+                        if is_restoring { until.min(Instant::now() + RESTORE_POLL_INTERVAL) } else { until };
                     // Rare waits are boxed, or every call would carry their room through the caches.
-                    Box::pin(before(look_at, next_run)).await;
+                    Box::pin(before(poll_at, next_run)).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }
                 Err(refused) => {

@@ -24,7 +24,7 @@ use crate::storage::tools::member_directory;
 use crate::types::{Decree, MemberId};
 
 /// The pause between two questions whether a checkpoint has arrived.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<A: Replicable> Replicated<A> {
     /// Takes a checkpoint of the present state and returns its file. The others save it and the leader copies it from them, so
@@ -95,7 +95,7 @@ impl<A: Replicable> Replicated<A> {
 /// Has the leader copy a checkpoint of `decree` for as long as the caller waits. The engine forgets the request when any copy ends,
 /// also one that has failed or has brought an older checkpoint. Returns the reason if the application cannot save one.
 fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
-    while waits.recv_timeout(LOOK) == Err(mpsc::RecvTimeoutError::Timeout) {
+    while waits.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;
         if !replica.is_primary() || status.log_range.checkpointed_decree >= decree {
             return None;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::request::too_large;
 use super::{Codec, WriteError};
-use crate::node::Admission;
+use crate::node::RequestQueue;
 
 /// The bytes that the open writes of a member may take.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Budget {
     /// The most that one call may count. Without other calls, it may exceed the limit as far as one long command does.
     #[must_use]
     pub fn largest_call(&self) -> u64 {
-        self.limit.max(Admission::size_of(self.longest_command))
+        self.limit.max(RequestQueue::size_of(self.longest_command))
     }
 
     /// What a call with commands of these lengths counts.
@@ -62,7 +62,7 @@ impl Budget {
             if length > self.longest_command {
                 return Err(WriteError::Invalid(too_large()));
             }
-            size += Admission::size_of(length);
+            size += RequestQueue::size_of(length);
             if size > most {
                 let why = format!(
                     "the commands of one call may count {most} bytes: split them, or raise queue_limit"

@@ -17,7 +17,7 @@ use crate::wire::Obstacle;
 use crate::wire::admin::Edit;
 
 /// The pause between two questions to a new member.
-const LOOK: Duration = Duration::from_millis(50);
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a member to add may take to answer, and an election to end.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member that catches up may be silent. It answers nobody while it loads its state.
@@ -132,7 +132,7 @@ impl<A: Replicable> Replicated<A> {
                         && asked.elapsed() < STEP_TIMEOUT
                         && replica.shared().takes_reads() =>
                 {
-                    std::thread::sleep(LOOK)
+                    std::thread::sleep(MEMBER_POLL_INTERVAL)
                 }
                 submitted => return submitted.map(|()| ended),
             }

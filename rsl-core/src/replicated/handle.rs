@@ -22,7 +22,7 @@ use super::{
     Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
-use crate::node::replicated::{Admission, Kind, Objects, Request, Shutdown, ShutdownStep};
+use crate::node::replicated::{Kind, Objects, Request, Shutdown, ShutdownStep, Submission};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::runtime::service_threads::service_thread;
 use crate::types::{Decree, MemberId, MemberSet};
@@ -203,7 +203,7 @@ impl<A: Replicable> Replicated<A> {
             let run = replica.run();
             let reads = Reads::new(replica.clone(), run.config.read_timeout, helpers);
             let members = Mutex::new(replica.configuration().1);
-            let budget = Budget::new(run.config.queue_limit.as_bytes(), run.admission.longest_request());
+            let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request());
             let inner = Inner { replica, machine, reads, budget, members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
             inner.machine.freshness.start(
@@ -263,14 +263,14 @@ impl<A: Replicable> Replicated<A> {
             let term = machine.core.term();
             let submit = || self.submit(std::mem::take(&mut request), cookie_with_slot);
             match machine.core.submit_numbered(id, replica.is_primary_as_told(), submit) {
-                Admission::NotLeader => return Err(self.refusal(Refused::NotPrimary)),
-                Admission::Known(answer) => return Ok(answer.map_err(WriteError::unanswered)?.0),
-                Admission::Submitted(call) => {
+                Submission::NotLeader => return Err(self.refusal(Refused::NotPrimary)),
+                Submission::Known(answer) => return Ok(answer.map_err(WriteError::unanswered)?.0),
+                Submission::Submitted(call) => {
                     let call = call?;
                     slot.forget();
                     break call;
                 }
-                Admission::Recovering => drop(slot),
+                Submission::Recovering => drop(slot),
             }
             let has_changed = |progress: &Progress| {
                 machine.core.is_recovered() || machine.core.term() != term || progress.has_ended

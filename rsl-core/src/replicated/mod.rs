@@ -67,7 +67,6 @@
 //! | `promote_member`, `remove_member`, `cancel_member_change` | the change may still be made |
 //! | `transfer_leadership`, `transfer_leadership_to`, `shutdown` | it continues to its end |
 
-mod admission;
 mod alarm;
 mod anywhere;
 mod application;
@@ -101,6 +100,7 @@ pub mod saved;
 mod settings;
 mod state;
 mod stream;
+mod submission;
 mod subscription;
 #[cfg(test)]
 mod tests;

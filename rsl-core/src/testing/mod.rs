@@ -57,7 +57,7 @@ use addresses::Addresses;
 pub use flaw::Flaw;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(2);
+const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Checkpoints and members that return wait for these intervals.
 const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -331,6 +331,6 @@ async fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(Instant::now() < end, "waited in vain for {what}");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(WAIT_POLL_INTERVAL).await;
     }
 }

@@ -8,7 +8,7 @@ use rsl_core::types::{Decree, ProtocolVersion};
 use rsl_core::wire::admin::{Answer, Description, Edit, Findings, Request};
 use rsl_core::wire::{
     Announcement, Header, LaneAddress, Link, ListHash, Message, Named, Reach, Refusal, Reminder,
-    ServiceReport, Standing, Statement, Supplement, Vote, VoteContent, offer_lane,
+    ServiceReport, Statement, Supplement, Vote, VoteContent, VotingStatus, offer_lane,
 };
 
 use crate::legacy::Samples;
@@ -33,7 +33,7 @@ fn messages_between_members_keep_their_bytes() {
     dump.add("query with the shortest announcement", query.encode_announcing(Some(&announcement)).unwrap());
     let mut announcement = announcement.with(Some(Decree(40)), Some(lane));
     (announcement.claim, announcement.max_vote_len) = (claim(), NonZeroU32::new(0x10_0000));
-    announcement.standing = Some(Standing::Sound { generation: 2, began_with: Decree(30) });
+    announcement.voting_status = Some(VotingStatus::Sound { generation: 2, began_with: Decree(30) });
     dump.add("announcement with every field", announcement.encode());
     let mut statement = Statement::default();
     (statement.incarnation, statement.configuration, statement.voted_in, statement.has_majority) =

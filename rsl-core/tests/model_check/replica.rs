@@ -17,10 +17,10 @@ use rsl_core::engine::{
     FetchKind, FetchOutcome, Origin, PeerLink, Probe, Question, Request, RequestToken, Role, Write,
 };
 use rsl_core::format::Record;
-use rsl_core::node::files::look;
+use rsl_core::node::files::check_directory;
 use rsl_core::node::{
-    Action, Admission, Appended, Batch, CallbackLock, Cookie, Due, Environment, Executor, Grouping,
-    NodeEvent, NodeState, Observation, ReplicaNode,
+    Action, Appended, Batch, CallbackLock, Cookie, Due, Environment, Executor, Grouping, NodeEvent,
+    NodeState, Observation, ReplicaNode, RequestQueue,
 };
 use rsl_core::types::{Decree, Instant, MemberId, MemberSet, ProtocolVersion};
 use rsl_core::wire::{Announcement, Kind, Message, Vote};
@@ -63,7 +63,7 @@ pub(crate) enum Told {
     /// The time is this.
     Time(Instant),
     Promote,
-    /// A request enters the admission queue. Its number is also its cookie.
+    /// A request enters the request queue. Its number is also its cookie.
     Submit(u64),
     /// A request reaches the engine. The checker chooses that moment in place of the batch delay, which needs a running clock.
     Request(u64),
@@ -171,8 +171,8 @@ impl Replica {
         let Start { member, weakness, now, runs, .. } = *start;
         let (mut facts, saves, settings) =
             (start.facts.clone(), Cell::new(false), start.features.settings(member));
-        let admission = Admission::new(u64::MAX, settings.engine.max_vote_len);
-        let state = Arc::new(NodeState::new(admission, u64::MAX, CallbackLock::default()));
+        let request_queue = RequestQueue::new(u64::MAX, settings.engine.max_vote_len);
+        let state = Arc::new(NodeState::new(request_queue, u64::MAX, CallbackLock::default()));
         let (host, mut random) = (Application::new(&mut facts, &saves), || runs * 10 + member);
         let executor = Executor { state: &state, host: &host, driver: &host };
         let (disk, mut started) =
@@ -301,7 +301,7 @@ impl Replica {
             Told::Time(now) => self.now = now,
             Told::Promote => self.post(Event::Command(Command::AttemptPromotion)),
             Told::Submit(value) => {
-                self.state.admission.submit(payload(value), Cookie(value), Grouping::Batched).unwrap()
+                self.state.request_queue.submit(payload(value), Cookie(value), Grouping::Batched).unwrap()
             }
             Told::Request(value) => {
                 let (payload, token) = (payload(value), RequestToken(value));
@@ -383,7 +383,9 @@ impl Replica {
 
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Look => self.mailbox.push(NodeEvent::Looked(Some(look(&self.store.files, &self.state)))),
+            Action::CheckDirectory => self
+                .mailbox
+                .push(NodeEvent::DirectoryChecked(Some(check_directory(&self.store.files, &self.state)))),
             Action::StoreIdentity => {
                 self.mailbox.push(NodeEvent::IdentityStored(self.store.files.write_identity()))
             }

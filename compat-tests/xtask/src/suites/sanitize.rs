@@ -33,7 +33,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         prerequisites::install(&[prerequisites::VALGRIND])?;
         steps::test_command(own_tests(&["c_abi"]).env(TEST_RUNNER, MEMCHECK))
     });
-    steps.run("loom: admission", || {
+    steps.run("loom: request queue", || {
         let mut loom = cargo();
         loom.args(["test", "--package", "rsl-core-node", "--lib", "--target-dir"]);
         loom.arg(compat_support::native::target().join("loom")).arg("explored");

@@ -32,7 +32,7 @@ const READY: Duration = Duration::from_secs(60);
 const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout for every wait in a step.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(90);
-pub(super) const LOOK: Duration = Duration::from_millis(20);
+pub(super) const STEP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The old and the new host program.
 #[derive(Clone, Debug)]
@@ -119,7 +119,7 @@ fn check_tls(member: &Member, tls: &Tls) -> Result<(), String> {
         match status_with(member.learn_address(), &query, timeouts, tls) {
             Ok(_) => return Ok(()),
             // Its learn port may open a moment after READY.
-            Err(_) if begun.elapsed() < TLS_TIMEOUT => std::thread::sleep(LOOK),
+            Err(_) if begun.elapsed() < TLS_TIMEOUT => std::thread::sleep(STEP_POLL_INTERVAL),
             Err(error) => {
                 return Err(format!(
                     "replica {} does not answer over TLS: {error}. The legacy library takes its certificate only from the \
@@ -299,7 +299,7 @@ impl<'a> Fleet<'a> {
                 let states: Vec<String> = (0..self.seats.len()).map(|place| self.shown(place)).collect();
                 return Err(format!("waited {} s for {what}; {}", limit.as_secs(), states.join(", ")));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(STEP_POLL_INTERVAL);
         }
     }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::hosts::host::Control;
 
 /// The interval between polls.
-const LOOK: Duration = Duration::from_millis(20);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// A replica that takes longer to answer counts as down.
 const ANSWER: Duration = Duration::from_secs(1);
 
@@ -138,7 +138,7 @@ fn look(id: &str, port: u16, stop: &AtomicBool, cut_off: &AtomicBool, into: &Mut
         }
         let decree = status.and_then(|status| status["seq"].as_u64()).unwrap_or_default();
         into.lock().push(Sample { at: Instant::now(), seen, decree });
-        std::thread::sleep(LOOK);
+        std::thread::sleep(SAMPLE_INTERVAL);
     }
 }
 

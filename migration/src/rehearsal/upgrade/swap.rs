@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::checks::Check;
 use super::directory::{self, Directory, State};
-use super::fleet::{Fleet, LOOK, STEP_TIMEOUT, Seat, number};
+use super::fleet::{Fleet, STEP_POLL_INTERVAL, STEP_TIMEOUT, Seat, number};
 use super::ledger::Votes;
 use super::plan::Side;
 use crate::hosts::host::private;
@@ -16,7 +16,7 @@ use crate::hosts::host::private;
 const STOP: Duration = Duration::from_secs(20);
 /// The maximum number of attempts to examine the directory of a running process, which may be in
 /// the middle of a write.
-const LOOKS: u32 = 500;
+const MAX_INSPECTIONS: u32 = 500;
 
 impl Fleet<'_> {
     /// Stops a process cleanly, or kills it if `kill` is set.
@@ -42,7 +42,7 @@ impl Fleet<'_> {
     /// Examines the directory of a running process that has just been started.
     fn verify_running(&mut self, place: usize) -> Result<(), String> {
         let side = self.seats[place].side;
-        let mut left = LOOKS;
+        let mut left = MAX_INSPECTIONS;
         loop {
             left -= 1;
             match self.examine(place, side, State::Running) {
@@ -57,7 +57,7 @@ impl Fleet<'_> {
                 }
                 Err(why) if left == 0 => return Err(why),
                 // The replica was probably writing. Try again.
-                Ok(_) | Err(_) => std::thread::sleep(LOOK),
+                Ok(_) | Err(_) => std::thread::sleep(STEP_POLL_INTERVAL),
             }
         }
     }

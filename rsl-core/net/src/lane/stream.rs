@@ -8,8 +8,8 @@ use mio::{Events, Interest, Poll, Token};
 use super::{Lane, Lanes};
 use crate::wire::LaneAddress;
 
-/// How long a call waits before it looks again whether the transfer was cancelled.
-const LOOK: Duration = Duration::from_millis(100);
+/// How long a call waits before it checks again whether the transfer was cancelled.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The bytes of a transfer in pieces, each with its length before it. A piece without bytes is the end.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl LaneStream {
             if Instant::now() >= end {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the lane has made no progress"));
             }
-            match self.poll.poll(&mut self.events, Some(LOOK)) {
+            match self.poll.poll(&mut self.events, Some(CANCEL_POLL_INTERVAL)) {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
                 _ if !self.events.is_empty() => self.lane.notified(),
                 _ => {}

@@ -16,7 +16,7 @@ use mio::net::TcpStream;
 use super::answer::{Request, answer};
 use super::server::{LearnSettings, LearnSource, Served, Shared, Slot, run_answer};
 use crate::connection::{Closed, refuse_client_hello};
-use crate::connection_limits::{self, CloseReason, ClosedConnections, Held, Verdict};
+use crate::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, Held};
 use crate::limits;
 use crate::listener::{ACCEPT_BUDGET, Listener};
 use crate::poller::Poller;
@@ -246,9 +246,9 @@ impl Acceptor {
         let full = self.clients.len() >= MAX_WAITING;
         if full || !client.is_member || client.request.is_none() {
             match connection_limits::judge(*remote.ip(), &self.held(), is_peer, full, scarce) {
-                Verdict::Accept => {}
-                Verdict::Replace(token) => self.close_client(now, token, CloseReason::Surplus),
-                Verdict::Refuse => {
+                AcceptDecision::Accept => {}
+                AcceptDecision::Replace(token) => self.close_client(now, token, CloseReason::Surplus),
+                AcceptDecision::Refuse => {
                     return self.closed_connections.count(now, *remote.ip(), CloseReason::Surplus);
                 }
             }

@@ -336,7 +336,7 @@ impl Tls {
 
     fn apply(&self, settings: &mut Settings, rules: Rules, turns_off: bool) -> Result<(), TlsError> {
         if rules.is_empty() {
-            // Clearing subjects that were never in force does not take back a wish for TLS.
+            // Clearing subjects that were never in force does not take back a request for TLS.
             if turns_off || !self.is_refusing() {
                 self.0.mode.store(Arc::new(Mode::Plain));
             }

@@ -29,7 +29,7 @@ pub struct Attempts<S> {
     stalled: VecDeque<S>,
     /// The oldest first.
     running: Vec<Attempt<S>>,
-    /// When any copy last made progress. Initially the time of the first call of `look`.
+    /// When any copy last made progress. Initially the time of the first call of `poll`.
     moved_at: Option<Instant>,
 }
 
@@ -64,7 +64,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
 
     /// Cancels useless attempts, and may begin a new one. The driver calls this often, and reports received bytes to each [`Watch`].
     /// `sources` returns the sources for a new round, the best first.
-    pub fn look(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
+    pub fn poll(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
         self.note_progress(now);
         self.give_up_silent(now);
         if self.running.iter().any(|attempt| now < attempt.is_alone_until) {
@@ -163,7 +163,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
 mod tests {
     use super::*;
 
-    /// Drives `Attempts` with a timeout of five seconds, and calls `look` ten times a second.
+    /// Drives `Attempts` with a timeout of five seconds, and calls `poll` ten times a second.
     struct Run {
         attempts: Attempts<char>,
         sources: &'static str,
@@ -179,11 +179,11 @@ mod tests {
             Run { attempts, sources, tenths: 0, asked: Vec::new(), watches: Vec::new() }
         }
 
-        /// `send` is what the source of each open attempt does between two calls of `look`.
+        /// `send` is what the source of each open attempt does between two calls of `poll`.
         fn until(&mut self, tenths: u64, send: impl Fn(char, &Watch)) {
             while self.tenths < tenths {
                 let now = Instant(0) + Duration::from_millis(100 * self.tenths);
-                if let Some((source, watch)) = self.attempts.look(now, || self.sources.chars().collect()) {
+                if let Some((source, watch)) = self.attempts.poll(now, || self.sources.chars().collect()) {
                     self.asked.push((source, self.tenths));
                     self.watches.push(watch);
                 }
@@ -218,7 +218,7 @@ mod tests {
     fn a_stalled_member_goes_last_however_many_inviters_have_stalled() {
         let mut attempts = Attempts::new(Duration::from_secs(5));
         attempts.stalled.extend(0..200);
-        assert_eq!(attempts.look(Instant(0), || vec![0, 200]).map(|(source, _)| source), Some(200));
+        assert_eq!(attempts.poll(Instant(0), || vec![0, 200]).map(|(source, _)| source), Some(200));
         assert_eq!((attempts.stalled.len(), attempts.stalled[0]), (1 + Limits::DEFAULT.non_members, 0));
     }
 

@@ -54,7 +54,7 @@ impl Executor<'_> {
             Step::PrimaryRecovered => {
                 let _lock = self.state.callbacks.exclusive();
                 // The notification is skipped if the replica has lost leadership meanwhile [API-79].
-                if self.state.admission.is_open() {
+                if self.state.request_queue.is_open() {
                     self.host.notify(Notification::PrimaryRecovered);
                     self.state.order.lock().recovered();
                 }
@@ -138,7 +138,7 @@ impl Executor<'_> {
             tokens.iter().zip(vote.request_slices()).filter(|(token, _)| **token != RequestToken::OTHER);
         let (count, len) =
             own.fold((0, 0), |(count, sum), (_, request)| (count + 1, sum + request.len() as u64));
-        state.admission.release(count, len);
+        state.request_queue.release(count, len);
         let mut tokens = tokens.into_iter();
         let mut cookie = || {
             let own = tokens.next().filter(|token| *token != RequestToken::OTHER);

@@ -146,7 +146,7 @@ impl ExecutionOrder {
         ExecutionOrder { limit, ..ExecutionOrder::default() }
     }
 
-    /// Queues the jobs of a turn, and opens or closes the admission when the role changes. Returns the number of the last notification
+    /// Queues the jobs of a turn, and opens or closes the request queue when the role changes. Returns the number of the last notification
     /// among these jobs, if there is any.
     pub fn submit(
         &mut self,
@@ -173,7 +173,7 @@ impl ExecutionOrder {
                 }
                 Apply::Hold(hold) => self.hold = hold,
                 Apply::Status { is_primary: true } => {
-                    state.admission.open();
+                    state.request_queue.open();
                     self.promoted();
                 }
                 Apply::Status { is_primary: false } => self.demoted(state),
@@ -193,10 +193,10 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Closes the admission. Requests that did not reach the engine are aborted like all others, before the application is notified of the
+    /// Closes the request queue. Requests that did not reach the engine are aborted like all others, before the application is notified of the
     /// demotion [API-80] [API-105].
     fn demoted(&mut self, state: &NodeState) {
-        aborts(state.admission.close(), Refused::NotPrimary).for_each(|abort| self.notify(abort));
+        aborts(state.request_queue.close(), Refused::NotPrimary).for_each(|abort| self.notify(abort));
         self.primary = false;
         self.is_recovered = false;
         state.progress.demoted();
@@ -244,7 +244,7 @@ impl ExecutionOrder {
             || !is_plain
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
-            || state.service.breadcrumb.is_watching()
+            || state.service.execution_record.is_watching()
             // Without a snapshot, sending the state blocks execution until the copy is complete.
             || state.stored.sending.is_locked()
         {
@@ -386,7 +386,7 @@ impl ExecutionOrder {
 
     /// Refuses further requests, and ends the execution thread after the queued jobs.
     pub fn stop(&mut self, state: &NodeState) {
-        self.late.extend(state.admission.shut_down());
+        self.late.extend(state.request_queue.shut_down());
         self.stopping = true;
     }
 
@@ -401,7 +401,7 @@ impl ExecutionOrder {
         self.reach_all();
         let mut left = std::mem::take(&mut self.due);
         left.extend(aborts(std::mem::take(&mut self.late), Refused::ShuttingDown));
-        let unsent = state.admission.take_forwards().into_iter();
+        let unsent = state.request_queue.take_forwards().into_iter();
         left.extend(unsent.map(|write| Notification::Abort(Cookie(write.token.0), Refused::NotForwarded)));
         left
     }

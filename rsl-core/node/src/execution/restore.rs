@@ -92,7 +92,7 @@ impl<'a> Restoring<'a> {
     /// Whether the application has to wait for a repair. `reached` is the last decree in the state that it would load [V7-50] [V7-52].
     fn is_under_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
-        state.service.breadcrumb.pass(reached);
+        state.service.execution_record.pass(reached);
         let pending = &mut state.service.repairs.lock().pending;
         if let Some(Repair::Skip { position, .. }) = *pending
             && reached >= position.decree
@@ -200,7 +200,7 @@ impl StartTarget for Restoring<'_> {
         let service = &self.executor.state.service;
         *service.repairs.lock() = repairs;
         self.disk = Some(Arc::clone(directory.disk()));
-        service.breadcrumb.open(directory.disk(), directory.path());
+        service.execution_record.open(directory.disk(), directory.path());
     }
 
     fn resume(&self) -> Option<Resume> {

@@ -291,12 +291,12 @@ fn receive_ballot(stream: &mut dyn Read, watch: &Watch) -> Option<Ballot> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared::{Admission, CallbackLock};
+    use crate::shared::{CallbackLock, RequestQueue};
     use crate::types::{MemberId, Position};
 
     #[test]
     fn a_copy_waits_for_its_proof_only_while_that_can_come() {
-        let state = NodeState::new(Admission::new(1, 1), 1, CallbackLock::default());
+        let state = NodeState::new(RequestQueue::new(1, 1), 1, CallbackLock::default());
         let ballot = |id| Ballot::new(id, MemberId::from_number(1));
         *state.stored.accepted.lock() = Position::new(Decree(9), ballot(2));
         let step = |decree, promised: Option<u32>, seconds| {

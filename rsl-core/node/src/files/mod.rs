@@ -23,7 +23,7 @@ pub use copies::Sending;
 pub use journal::{Releaser, open_journal, rotate_journal};
 pub(crate) use pacing::Yielding;
 pub use pacing::{Pacer, StoppedTimer, Timer};
-pub use presence::{Sight, look};
+pub use presence::{DirectoryCheck, check_directory};
 pub use room::reserve_for;
 pub use scrub::Schedule;
 pub use state_stream::{receive_state, send_state};

@@ -12,7 +12,7 @@ use crate::shared::NodeState;
 
 /// The result of a check of the directory.
 #[derive(Debug)]
-pub struct Sight {
+pub struct DirectoryCheck {
     pub(crate) place: io::Result<Whereabouts>,
     /// The missing files that a restart needs, given that `checkpoint` is the current checkpoint.
     pub(crate) lost: Vec<FileName>,
@@ -31,10 +31,10 @@ pub(super) struct Chain {
 }
 
 /// Checks the directory, and records the application's progress there. It waits for the disk, so the loop must not call it.
-pub fn look(files: &Files, state: &NodeState) -> Box<Sight> {
-    state.service.breadcrumb.write_progress(&state.progress);
+pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> {
+    state.service.execution_record.write_progress(&state.progress);
     let (directory, checkpoint) = (files.directory(), files.current_checkpoint());
-    Box::new(Sight {
+    Box::new(DirectoryCheck {
         place: directory.place(),
         lost: files.lost(checkpoint),
         checkpoint,

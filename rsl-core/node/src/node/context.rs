@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::readiness::{Absences, Lag};
 use super::reports::Reports;
-use super::right_to_vote::Marks;
+use super::right_to_vote::DirectoryMetadata;
 use super::{Environment, NodeSettings};
 use crate::engine::{Engine, Event};
 use crate::files::Files;
@@ -35,7 +35,7 @@ pub(crate) struct Context {
     pub(super) wants_links: bool,
     /// Until this time the replica leaves elections to the other members [HARD-321].
     pub(super) abstains_until: Instant,
-    pub(super) marks: Marks,
+    pub(super) metadata: DirectoryMetadata,
     pub(super) absences: Absences,
     pub(super) lag: Lag,
     pub(super) reports: Reports,
@@ -57,7 +57,7 @@ impl Context {
             events: Vec::new(),
             wants_links: false,
             abstains_until: settings.abstains_until(now),
-            marks: Marks::new(&started.recovered, settings.engine.limits),
+            metadata: DirectoryMetadata::new(&started.recovered, settings.engine.limits),
             absences: Absences::new(&settings.engine),
             lag: Lag::new(settings.engine.limits),
             reports: Reports::default(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::log::{Appends, BatchDelay};
 use super::readiness::Lag;
-use super::right_to_vote::Marks;
+use super::right_to_vote::DirectoryMetadata;
 use super::{Action, NodeEvent, Observation};
 use crate::batch::Written;
 use crate::engine::{
@@ -75,7 +75,7 @@ impl Dispatcher {
     pub(super) fn written(
         &mut self,
         written: Written,
-        marks: &mut Marks,
+        metadata: &mut DirectoryMetadata,
         events: &mut Vec<Event>,
         actions: &mut Vec<Action>,
     ) -> bool {
@@ -87,7 +87,7 @@ impl Dispatcher {
             }
             events.push(Event::MembersPersisted { members: request.configuration.members, written });
         }
-        marks.written(written.marks);
+        metadata.written(written.metadata_writes);
         let Some(through) = written.through else { return false };
         let Some(released) = self.appends.written(through, &self.state.progress) else { return false };
         self.batch_delay.written(written.took);
@@ -117,9 +117,9 @@ impl Dispatcher {
         events: &mut Vec<Event>,
         actions: &mut Vec<Action>,
     ) {
-        let admission = &self.state.admission;
+        let request_queue = &self.state.request_queue;
         self.batch_delay.set_pipelining(is_pipelining && role == Role::Primary);
-        let Taken { commands, forwards, since } = self.batch_delay.take(now, role, admission);
+        let Taken { commands, forwards, since } = self.batch_delay.take(now, role, request_queue);
         events.extend(commands.into_iter().map(Event::Command));
         actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
         if !forwards.is_empty() {

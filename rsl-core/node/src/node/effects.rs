@@ -4,12 +4,12 @@
 //! 2. The application gets its decrees, and then the questions that must follow them.
 //! 3. All records of the turn are written and synced once.
 //!
-//! The other messages wait in the outbox until that write has ended. All messages wait for the [marks](Marks).
+//! The other messages wait in the outbox until that write has ended. All messages wait for the [metadata](DirectoryMetadata).
 
 use std::mem;
 
 use super::dispatcher::Dispatcher;
-use super::right_to_vote::Marks;
+use super::right_to_vote::DirectoryMetadata;
 use super::{Action, Observation};
 use crate::batch::Batch;
 use crate::engine::{Apply, Effect, Question, Role, Status, StopReason};
@@ -35,16 +35,16 @@ impl Dispatcher {
         &mut self,
         now: Instant,
         mut rest: Rest,
-        marks: &mut Marks,
+        metadata: &mut DirectoryMetadata,
         actions: &mut Vec<Action>,
     ) {
-        rest.batch.marks = marks.take_due();
+        rest.batch.metadata_writes = metadata.take_due();
         if let Some(through) = rest.batch.through {
             self.appends.submitted(through, rest.first_vote, &self.state.progress);
         }
         rest.batch.progress = self.appends.progress_for_batch(self.output.progress.take());
         if !self.output.returned.is_empty() {
-            self.batch_delay.forwards_ended(now, &self.state.admission);
+            self.batch_delay.forwards_ended(now, &self.state.request_queue);
         }
         if !rest.applies.is_empty() {
             actions.push(Action::Apply(rest.applies));
@@ -60,7 +60,7 @@ impl Dispatcher {
         if let Some(reason) = rest.stop {
             actions.push(Action::Stop(reason));
         }
-        marks.hold(actions);
+        metadata.hold(actions);
     }
 
     /// Turns an effect into an action, or leaves it in `rest`. `role` and `status` are those of the core after its turn.
@@ -116,7 +116,7 @@ impl Dispatcher {
             Effect::Apply(apply) => {
                 if let Apply::Execute { vote, tokens, .. } = &apply {
                     if !tokens.is_empty() {
-                        self.batch_delay.forwards_ended(now, &self.state.admission);
+                        self.batch_delay.forwards_ended(now, &self.state.request_queue);
                     }
                     self.state.progress.set_passed(vote.decree());
                     self.state.history.lock().add(vote);
@@ -138,7 +138,7 @@ impl Dispatcher {
             // `after` needs no check.
             Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
             Effect::Voted { decree: _, took } => {
-                self.batch_delay.voted(now, took, &self.state.admission);
+                self.batch_delay.voted(now, took, &self.state.request_queue);
                 actions.push(Action::Observe(Observation::Voted(took)));
             }
             Effect::Report(report) => actions.push(Action::Observe(Observation::Report(report))),
@@ -151,7 +151,7 @@ impl Dispatcher {
         if !self.output.returned.is_empty() {
             let writes = mem::take(&mut self.output.returned);
             let bytes = writes.iter().map(|(write, _)| write.payload.len() as u64).sum();
-            self.state.admission.release(writes.len() as u64, bytes);
+            self.state.request_queue.release(writes.len() as u64, bytes);
             actions.push(Action::GiveBack(writes));
         }
     }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::context::{Context, Turn};
 use super::right_to_vote::IdentityState;
-use super::{Action, Mark};
+use super::{Action, MetadataWrite};
 use crate::engine::{Event, Role, StopReason};
-use crate::files::Sight;
+use crate::files::DirectoryCheck;
 use crate::format::FileName;
 use crate::storage::Whereabouts;
 use crate::types::{Decree, Instant, RareBranch};
@@ -19,9 +19,9 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct FileWatch {
     /// When the last check began, and when the last check began that recorded new progress of the application.
-    looked_at: Instant,
+    checked_at: Instant,
     noted_at: Option<Instant>,
-    is_looking: bool,
+    is_checking: bool,
     /// The files that a restart would miss.
     lost: Vec<FileName>,
     is_gone: bool,
@@ -69,23 +69,24 @@ impl FileWatch {
         actions: &mut Vec<Action>,
     ) {
         let Turn { now, is_periodic, .. } = turn;
-        let since = now.since(self.looked_at);
+        let since = now.since(self.checked_at);
         let has_news = self.noted_at.is_none_or(|at| now.since(at) >= NOTE_INTERVAL)
-            && cx.state.service.breadcrumb.has_news();
-        let awaits_word = || !cx.marks.is_vouched && (cx.core.must_relearn() || identity.is_adrift(&cx.core));
+            && cx.state.service.execution_record.has_news();
+        let awaits_vouch =
+            || !cx.metadata.is_vouched && (cx.core.must_relearn() || identity.is_adrift(&cx.core));
         let is_wanted = (is_periodic && since >= CHECK_INTERVAL)
             || has_news
-            || (since >= VOUCH_INTERVAL && awaits_word());
-        if is_wanted && !self.is_looking && !cx.marks.are_unwritten() {
-            (self.looked_at, self.is_looking, cx.marks.has_used_word) = (now, true, false);
+            || (since >= VOUCH_INTERVAL && awaits_vouch());
+        if is_wanted && !self.is_checking && !cx.metadata.is_unwritten() {
+            (self.checked_at, self.is_checking, cx.metadata.has_used_vouch) = (now, true, false);
             self.noted_at = has_news.then_some(now).or(self.noted_at);
-            actions.push(Action::Look);
+            actions.push(Action::CheckDirectory);
         }
     }
 
     /// Handles an operator's `rsl vouch`. The mark for it is removed as soon as the directory is sound.
     pub(super) fn take_vouch(cx: &mut Context) {
-        if !std::mem::replace(&mut cx.marks.is_vouched, true) && cx.core.must_relearn() {
+        if !std::mem::replace(&mut cx.metadata.is_vouched, true) && cx.core.must_relearn() {
             tracing::warn!(
                 "an operator has vouched for this directory: it votes although it may lack something"
             );
@@ -95,16 +96,16 @@ impl FileWatch {
     }
 
     /// Handles the result of a check of the files. Returns whether the small files have to be written again.
-    pub(super) fn take_sight(
+    pub(super) fn take_check(
         &mut self,
         cx: &mut Context,
         now: Instant,
-        sight: Option<Box<Sight>>,
+        check: Option<Box<DirectoryCheck>>,
         actions: &mut Vec<Action>,
     ) -> bool {
-        self.is_looking = false;
-        let Some(Sight { place, lost, checkpoint, lacks_identity, is_vouched, free_space }) =
-            sight.map(|sight| *sight)
+        self.is_checking = false;
+        let Some(DirectoryCheck { place, lost, checkpoint, lacks_identity, is_vouched, free_space }) =
+            check.map(|check| *check)
         else {
             return false;
         };
@@ -124,14 +125,17 @@ impl FileWatch {
             Ok(Whereabouts::Gone | Whereabouts::AtItsPath) => {}
         }
         cx.events.extend(free_space.filter(|_| cx.settings.engine.spaces_checkpoints).map(Event::FreeSpace));
-        if is_vouched && !cx.marks.has_used_word {
+        if is_vouched && !cx.metadata.has_used_vouch {
             FileWatch::take_vouch(cx);
         }
         let is_current = !self.is_gone && checkpoint == cx.files.current_checkpoint();
         let renews = is_current && (self.repair_files(cx, lost) || lacks_identity);
         if renews {
-            cx.marks.order(Mark::Renew);
-            cx.core.return_mark().into_iter().for_each(|mark| cx.marks.order(Mark::Returning(Some(mark))));
+            cx.metadata.order(MetadataWrite::Renew);
+            cx.core
+                .return_mark()
+                .into_iter()
+                .for_each(|mark| cx.metadata.order(MetadataWrite::Returning(Some(mark))));
         }
         self.problem().into_iter().for_each(|problem| cx.reports.tell_lost_files(now, &problem));
         renews

@@ -9,7 +9,7 @@ use crate::engine::{
     Apply, BootstrapResult, BootstrapToken, ConnectionId, Destination, Event, Fate, FetchId, FetchKind,
     Origin, PeerLink, Question, QuestionId, ReadToken, Report, Role, StopReason, Write,
 };
-use crate::files::Sight;
+use crate::files::DirectoryCheck;
 use crate::storage::LogWriteError;
 use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::{Announcement, Message};
@@ -25,8 +25,8 @@ pub enum NodeEvent {
     Written(Result<Written, LogWriteError>),
     /// The result of [`Action::StoreIdentity`].
     IdentityStored(io::Result<()>),
-    /// The result of [`Action::Look`]. `None` if the driver could not run the check.
-    Looked(Option<Box<Sight>>),
+    /// The result of [`Action::CheckDirectory`]. `None` if the driver could not run the check.
+    DirectoryChecked(Option<Box<DirectoryCheck>>),
     /// Nothing more arrives on this packet connection. The driver reports that for every connection, after its last packet.
     ConnectionEnded(ConnectionId),
     /// The connection to this member has ended. The packets that waited for it are dropped.
@@ -58,8 +58,8 @@ pub trait Environment {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each message")]
 pub enum Action {
-    /// Call [`look`](crate::files::look) in the background, and answer with [`NodeEvent::Looked`].
-    Look,
+    /// Call [`check_directory`](crate::files::check_directory) in the background, and answer with [`NodeEvent::DirectoryChecked`].
+    CheckDirectory,
     /// Call [`Files::write_identity`](crate::files::Files::write_identity) off the loop, and answer with [`NodeEvent::IdentityStored`].
     StoreIdentity,
     /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
@@ -108,11 +108,11 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the action waits for unwritten marks: it could reveal their contents to others, or must stay in order with one that could.
-    pub(super) const fn follows_marks(&self) -> bool {
+    /// Whether the action waits for unwritten metadata: it could reveal that metadata to others, or must stay in order with one that could.
+    pub(super) const fn waits_for_metadata(&self) -> bool {
         !matches!(
             self,
-            Action::Look
+            Action::CheckDirectory
                 | Action::Apply(_)
                 | Action::GiveBack(_)
                 | Action::ReadIndex(..)

@@ -11,7 +11,7 @@ use super::dispatcher::{CoreState, Dispatcher, last_events, log_failed, needs_li
 use super::effects::Rest;
 use super::readiness::{self, Absences, Lag};
 use super::reports::Reports;
-use super::right_to_vote::Marks;
+use super::right_to_vote::DirectoryMetadata;
 use super::wishes::Lists;
 use super::{Action, Environment, NodeEvent, NodeSettings, Sources, first_event, prepare, queries};
 use crate::changes::{Change, ChangeRefused};
@@ -100,7 +100,7 @@ pub struct LegacyNode {
     /// The next turn is due at once, and passes the state of the connections to the core.
     wants_links: bool,
     abstains_until: Instant,
-    marks: Marks,
+    metadata: DirectoryMetadata,
     absences: Absences,
     lag: Lag,
     reports: Reports,
@@ -124,7 +124,7 @@ impl LegacyNode {
             events: first_event(started).into_iter().collect(),
             wants_links: false,
             abstains_until: settings.abstains_until(now),
-            marks: Marks::new(&started.recovered, settings.engine.limits),
+            metadata: DirectoryMetadata::new(&started.recovered, settings.engine.limits),
             absences: Absences::new(&settings.engine),
             lag: Lag::new(settings.engine.limits),
             reports: Reports::default(),
@@ -134,7 +134,7 @@ impl LegacyNode {
 
     pub(super) fn handle(&mut self, _: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
         self.take(event, actions);
-        self.marks.hold(actions);
+        self.metadata.hold(actions);
     }
 
     fn take(&mut self, event: NodeEvent, actions: &mut Vec<Action>) {
@@ -144,7 +144,7 @@ impl LegacyNode {
             NodeEvent::Packet(from, message, _) => self.events.push(Event::Message { from, message }),
             NodeEvent::Engine(event) => self.events.push(event),
             NodeEvent::Written(Ok(written)) => {
-                self.dispatcher.written(written, &mut self.marks, &mut self.events, actions);
+                self.dispatcher.written(written, &mut self.metadata, &mut self.events, actions);
             }
             NodeEvent::Written(Err(error)) => actions.push(log_failed(&error)),
             _ => {}
@@ -155,7 +155,7 @@ impl LegacyNode {
         if self.dispatcher.is_persisting {
             return None;
         }
-        let has_writes = self.marks.are_due() || self.dispatcher.appends.has_progress();
+        let has_writes = self.metadata.is_due() || self.dispatcher.appends.has_progress();
         if has_writes || self.wants_links || !self.events.is_empty() {
             return Some(Instant(0));
         }
@@ -188,7 +188,7 @@ impl LegacyNode {
         }
 
         self.dispatcher.publish(now, &self.core_state, &mut self.lag, actions);
-        self.marks.update(self.core.return_mark(), self.core.must_relearn());
+        self.metadata.update(self.core.return_mark(), self.core.must_relearn());
         if now >= self.absences.check_at() {
             let unready = self.unready(now).filter(|_| self.core_state.role != Role::Inactive);
             let Dispatcher { state, own, .. } = &self.dispatcher;
@@ -237,15 +237,15 @@ impl LegacyNode {
             self.dispatcher.order_effect(now, effect, role, || self.core.status(), &mut rest, actions);
         }
         actions.push(Action::Flush);
-        self.dispatcher.order_rest(now, rest, &mut self.marks, actions);
+        self.dispatcher.order_rest(now, rest, &mut self.metadata, actions);
     }
 
     pub(super) fn is_writing(&self) -> bool {
-        self.dispatcher.appends.are_pending() || self.marks.are_unwritten()
+        self.dispatcher.appends.are_pending() || self.metadata.is_unwritten()
     }
 
     pub(super) const fn holds_messages(&self) -> bool {
-        self.marks.are_unwritten()
+        self.metadata.is_unwritten()
     }
 
     pub(super) const fn takes_messages(&self) -> bool {

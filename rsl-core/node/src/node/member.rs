@@ -103,7 +103,7 @@ impl Member {
     /// Tells the engine what holds for the whole turn, before its other events.
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let (Turn { now, environment, .. }, identity) = (turn, &mut self.identity);
-        if cx.marks.is_vouched {
+        if cx.metadata.is_vouched {
             identity.vouch(now, &cx.core, actions);
             *cx.state.set_identity.lock() = identity.machine.settled();
         }
@@ -220,8 +220,8 @@ impl Member {
                 }
                 cx.events.push(event);
             }
-            NodeEvent::Looked(sight) => {
-                if self.file_watch.take_sight(cx, now, sight, actions) {
+            NodeEvent::DirectoryChecked(check) => {
+                if self.file_watch.take_check(cx, now, check, actions) {
                     self.service.forget_written_repairs();
                 }
             }

@@ -8,7 +8,7 @@
 //! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
 //! | `member.rs` | calls the parts below in their order |
-//! | `right_to_vote/` | the identity and the marks of this directory, and the check of every sender's set, address, history and directory |
+//! | `right_to_vote/` | the identity and the metadata of this directory, and the check of every sender's set, address, history and directory |
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
 //! | `service/` | digests, clocks, versions and repairs of a `Replicated` |
@@ -49,7 +49,7 @@ pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
 pub use self::peers::{Offer, Sources};
-pub use self::right_to_vote::Mark;
+pub use self::right_to_vote::MetadataWrite;
 pub use self::service::{Order, ServiceStatus};
 pub use self::wishes::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_same_place, named_by};
 use crate::engine::{Command, Engine, Event, Parameters, Restart, StopReason};
@@ -158,7 +158,7 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();
-    state.service.applied.lock().trail.set_limits(settings.engine.limits);
+    state.service.applied.lock().command_checksums.set_limits(settings.engine.limits);
     let own_address = settings.client_address.clone().map(|address| (settings.engine.member, address));
     state.client_addresses.lock().extend(own_address);
     restart

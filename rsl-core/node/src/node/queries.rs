@@ -9,7 +9,7 @@ use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Statu
 use crate::shared::{NodeState, Refused};
 use crate::types::{Instant, MemberId, MemberSet, Node, ProtocolVersion};
 use crate::wire::admin::{Edit, Findings, Wanted};
-use crate::wire::{Message, Standing};
+use crate::wire::{Message, VotingStatus};
 
 impl ReplicaNode {
     /// The engine, for its status.
@@ -19,12 +19,12 @@ impl ReplicaNode {
 
     /// Whether records are on their way to the disk.
     pub fn is_writing(&self) -> bool {
-        self.dispatcher.appends.are_pending() || self.cx.marks.are_unwritten()
+        self.dispatcher.appends.are_pending() || self.cx.metadata.is_unwritten()
     }
 
     /// Whether answers may be waiting for a small file to be written.
     pub const fn holds_messages(&self) -> bool {
-        self.cx.marks.are_unwritten()
+        self.cx.metadata.is_unwritten()
     }
 
     /// For the simulator: the connections of which the node remembers something.
@@ -155,7 +155,7 @@ impl ReplicaNode {
             (Some(word), Some(directory)) => word.directory == directory,
             _ => {
                 status.header.configuration > 0
-                    && word.is_none_or(|word| word.standing != Some(Standing::InDoubt))
+                    && word.is_none_or(|word| word.voting_status != Some(VotingStatus::InDoubt))
             }
         };
         if own.zip(word.and_then(|word| word.claim.settled)).is_some_and(|(own, theirs)| own != theirs) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::context::Turn;
 use super::dispatcher::{CoreState, last_events, log_failed, needs_links};
 use super::effects::Rest;
-use super::{Action, Environment, Mark, NodeEvent, ReplicaNode, readiness};
+use super::{Action, Environment, MetadataWrite, NodeEvent, ReplicaNode, readiness};
 use crate::engine::{Concern, Effect, Event, StopReason};
 use crate::types::Instant;
 
@@ -21,15 +21,15 @@ impl ReplicaNode {
     }
 
     /// Has the identity file written first, if the next messages and records depend on its contents.
-    fn order_identity_mark(&mut self) {
+    fn order_identity_write(&mut self) {
         if mem::take(&mut self.member.identity.is_urgent) {
-            self.cx.marks.order(Mark::Identity);
+            self.cx.metadata.order(MetadataWrite::Identity);
         }
     }
 
     pub(super) fn hold(&mut self, actions: &mut Vec<Action>) {
-        self.order_identity_mark();
-        self.cx.marks.hold(actions);
+        self.order_identity_write();
+        self.cx.metadata.hold(actions);
     }
 
     fn take(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
@@ -38,7 +38,7 @@ impl ReplicaNode {
                 if let Some(held) = written.held {
                     self.member.summaries.held = held;
                 }
-                if self.dispatcher.written(written, &mut self.cx.marks, &mut self.cx.events, actions) {
+                if self.dispatcher.written(written, &mut self.cx.metadata, &mut self.cx.events, actions) {
                     self.waiting_since.get_or_insert(now);
                 }
             }
@@ -58,7 +58,7 @@ impl ReplicaNode {
             return None;
         }
         let has_work =
-            self.cx.wants_links || self.cx.marks.are_due() || self.dispatcher.appends.has_progress();
+            self.cx.wants_links || self.cx.metadata.is_due() || self.dispatcher.appends.has_progress();
         if has_work || self.cx.events.iter().any(|event| self.cx.core.concern(event) != Concern::Bookkeeping)
         {
             return Some(Instant(0));
@@ -190,7 +190,7 @@ impl ReplicaNode {
         }
         self.end_core_turn(now, actions);
         self.member.identity.follow(&self.cx.core, turn.is_periodic, actions);
-        self.cx.marks.update(self.cx.core.return_mark(), self.cx.core.must_relearn());
+        self.cx.metadata.update(self.cx.core.return_mark(), self.cx.core.must_relearn());
     }
 
     fn end_core_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
@@ -219,8 +219,8 @@ impl ReplicaNode {
         self.dispatcher.output.effects = effects;
         actions.push(Action::Flush);
         self.member.service.hold_execution(&self.cx, actions);
-        self.order_identity_mark();
-        self.dispatcher.order_rest(now, rest, &mut self.cx.marks, actions);
+        self.order_identity_write();
+        self.dispatcher.order_rest(now, rest, &mut self.cx.metadata, actions);
     }
 
     /// Ends the engine. The actions only abort the requests that it has accepted [PROTO-168].

@@ -13,12 +13,12 @@ use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
+use super::canary::{Canary, Sharing};
 use super::proof::{caught, proof};
 use super::request::{Head, Kind};
 use super::rules::TooOld;
 use super::streams::Saver;
 use super::submit::Leadership;
-use super::witness::{Sharing, Witness};
 use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
 use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
@@ -71,7 +71,7 @@ pub struct Core<A> {
     /// Makes an empty application. `None` for a state on disk, which is loaded in place.
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
-    witness: Mutex<Option<Witness<A>>>,
+    canary: Mutex<Option<Canary<A>>>,
     /// The factory has changed the state that executes.
     is_cleared: AtomicBool,
     pub(super) traits: Traits,
@@ -93,7 +93,7 @@ impl<A: Application> Core<A> {
         Core {
             create: create.map(Arc::from),
             objects: Objects::default(),
-            witness: Mutex::default(),
+            canary: Mutex::default(),
             is_cleared: AtomicBool::new(false),
             traits: application.traits(),
             version: AtomicU32::new(0),
@@ -220,10 +220,10 @@ impl<A: Application> Core<A> {
         callers.release();
         callers.applied(decree);
         if head.has_records
-            && let Some(witness) = &mut *self.witness.lock()
+            && let Some(canary) = &mut *self.canary.lock()
         {
             let decided = service.applied.lock().agreement.decided(decree);
-            decided.into_iter().for_each(|digest| witness.see_digest(digest));
+            decided.into_iter().for_each(|digest| canary.see_digest(digest));
         }
         if self.is_on_disk() && head.has_records && head.only_records {
             self.keep_covering_digest(host, &service)?;
@@ -262,12 +262,12 @@ impl<A: Application> Core<A> {
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
         let (decree, mut unfinished) = (vote.decree(), None);
-        let is_traced = service.breadcrumb.begin(decree);
+        let is_traced = service.execution_record.begin(decree);
         // No command is to blame for a failure before the first one.
         let mut applying = |index: Option<u32>| {
             unfinished =
                 Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
-            unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.breadcrumb.note(at));
+            unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.execution_record.note(at));
         };
         let apply = || {
             let is_trusted = self.has_versions() || service.is_readable(decree);
@@ -276,7 +276,7 @@ impl<A: Application> Core<A> {
         };
         let failure = match catch_unwind(AssertUnwindSafe(apply)) {
             Ok(Ok(())) => {
-                service.breadcrumb.finish(decree);
+                service.execution_record.finish(decree);
                 return Ok(());
             }
             Ok(Err(error)) => Ended::from(error),
@@ -289,7 +289,7 @@ impl<A: Application> Core<A> {
             );
             return Err(failure);
         };
-        service.breadcrumb.fail(unfinished, &failure.why);
+        service.execution_record.fail(unfinished, &failure.why);
         let why = format!(
             "{failure}, in {unfinished} (if that ends every member, see docs/RECOVERY.md#a-poison-command)"
         );
@@ -430,12 +430,12 @@ impl<A: Application> Core<A> {
     ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
         self.keep_witness();
         let mut loaded = State::new(create());
-        self.witness.lock().iter_mut().for_each(|witness| witness.see_new(&loaded.application));
+        self.canary.lock().iter_mut().for_each(|canary| canary.see_new(&loaded.application));
         let clients = load(&mut loaded)?;
         let mut state = self.state.write();
         let replaced = std::mem::replace(&mut *state, loaded);
-        match &mut *self.witness.lock() {
-            Some(witness) => witness.keep_first(replaced.application),
+        match &mut *self.canary.lock() {
+            Some(canary) => canary.keep_first(replaced.application),
             None => replaced.application.discard(),
         }
         Ok((clients, state))
@@ -460,19 +460,19 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Records what the first object saves, before any other object is made. See `Witness`.
+    /// Records what the first object saves, before any other object is made. See `Canary`.
     fn keep_witness(&self) {
         if self.objects == Objects::OneAtATime {
             return;
         }
-        self.witness.lock().get_or_insert_with(|| {
+        self.canary.lock().get_or_insert_with(|| {
             if !self.traits.has_digest {
                 tracing::warn!(
                     "the state has no digest. With one, the library would notice a `save` or `load` that loses data, and a build that \
                      reads the log differently (see docs/SERVICES.md#what-the-library-checks)"
                 );
             }
-            Witness::new(&self.state.read().application)
+            Canary::new(&self.state.read().application)
         });
     }
 
@@ -483,7 +483,7 @@ impl<A: Application> Core<A> {
         A: 'static,
     {
         let (create, state) = (Arc::clone(self.create.as_ref()?), self.state.read());
-        let sharing = self.witness.lock().as_ref()?.sharing(&state.application, &*create);
+        let sharing = self.canary.lock().as_ref()?.sharing(&state.application, &*create);
         match sharing {
             Sharing::Unseen => {
                 let digest =

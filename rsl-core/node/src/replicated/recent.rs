@@ -14,7 +14,7 @@ use super::{Kind, Position, Request, Time};
 const OVERHEAD: usize = 512;
 
 /// A reader that begins inside a decree passes fewer requests than this before its first one.
-const MARK_INTERVAL: usize = 256;
+const OFFSET_INTERVAL: usize = 256;
 
 /// A decree as a stream sees it.
 #[derive(Debug)]
@@ -24,8 +24,8 @@ pub struct AppliedDecree {
     /// The indexes of the repeated and the skipped requests, in ascending order.
     repeats: Vec<u32>,
     answers: Encoded,
-    /// The bytes of the requests before each multiple of [`MARK_INTERVAL`]. The first reader that needs them adds them up.
-    marks: OnceLock<Vec<usize>>,
+    /// The bytes of the requests before each multiple of [`OFFSET_INTERVAL`]. The first reader that needs them adds them up.
+    offsets: OnceLock<Vec<usize>>,
 }
 
 impl AppliedDecree {
@@ -48,18 +48,18 @@ impl AppliedDecree {
         Position::after(self.vote.decree())
     }
 
-    /// The requests with their indexes, from the last mark before `index` on.
+    /// The requests with their indexes, from the last stored offset before `index` on.
     fn requests_near(&self, index: usize) -> impl Iterator<Item = (u32, &[u8])> {
-        let find_marks = || {
+        let find_offsets = || {
             let starts = self
                 .vote
                 .request_slices()
                 .scan(0, |len, request| Some(std::mem::replace(len, *len + request.len())));
-            starts.step_by(MARK_INTERVAL).collect()
+            starts.step_by(OFFSET_INTERVAL).collect()
         };
-        let mark = index.min((self.vote.request_count() as usize).saturating_sub(1)) / MARK_INTERVAL;
-        let len = if mark == 0 { 0 } else { self.marks.get_or_init(find_marks)[mark] };
-        let count = mark * MARK_INTERVAL;
+        let slot = index.min((self.vote.request_count() as usize).saturating_sub(1)) / OFFSET_INTERVAL;
+        let len = if slot == 0 { 0 } else { self.offsets.get_or_init(find_offsets)[slot] };
+        let count = slot * OFFSET_INTERVAL;
         (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, len))
     }
 
@@ -107,7 +107,7 @@ impl Recent {
     }
 
     pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>, answers: Encoded) {
-        let entry = AppliedDecree { vote: vote.clone(), time, repeats, answers, marks: OnceLock::new() };
+        let entry = AppliedDecree { vote: vote.clone(), time, repeats, answers, offsets: OnceLock::new() };
         let kept = &mut *self.kept.lock();
         kept.bytes += entry.size();
         kept.entries.push_back(Arc::new(entry));

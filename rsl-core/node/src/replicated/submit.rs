@@ -46,7 +46,7 @@ pub enum TooEarly {
 
 /// What becomes of a numbered request that is given to a member.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Admission<Answer, Call> {
+pub enum Submission<Answer, Call> {
     /// The member does not lead.
     NotLeader,
     /// The member has not yet executed the requests of earlier leaders. Try again when it has, or when its term has ended.
@@ -137,18 +137,18 @@ impl<A: Application> Core<A> {
         (id, fingerprint): (RequestId, Fingerprint),
         is_leader: bool,
         submit: impl FnOnce() -> Call,
-    ) -> Admission<A::Answer, Call> {
+    ) -> Submission<A::Answer, Call> {
         if !is_leader {
-            return Admission::NotLeader;
+            return Submission::NotLeader;
         }
         // The lock keeps execution from advancing between the check and the submission.
         let clients = self.clients();
         if !self.is_recovered() {
-            return Admission::Recovering;
+            return Submission::Recovering;
         }
         repeated(&clients, (id, fingerprint))
             .or_else(|| forgotten(id, clients.forgotten_up_to(id.client)).map(Err))
-            .map_or_else(|| Admission::Submitted(submit()), Admission::Known)
+            .map_or_else(|| Submission::Submitted(submit()), Submission::Known)
     }
 
     /// Begins a write at any member, which may take `timeout`.

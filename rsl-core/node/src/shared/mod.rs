@@ -1,17 +1,17 @@
 //! What the loop of a node shares with the threads of the application.
 
-mod admission;
 mod agreed;
-mod breadcrumb;
 mod callbacks;
 mod checksums;
 mod clocks;
+mod command_checksums;
+mod execution_record;
 mod history;
 mod progress;
+mod request_queue;
 mod result;
 mod service;
 mod stored;
-mod trail;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,23 +20,23 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub(crate) use self::admission::Taken;
-pub use self::admission::{Admission, Grouping, Stopwatch};
 pub(crate) use self::agreed::{Agreement, DigestKind, StoredVerdict, Verdict};
 pub use self::agreed::{Basis, DigestRecord};
-pub(crate) use self::breadcrumb::Breadcrumb;
 pub use self::callbacks::{CallbackLock, Inside};
 pub use self::checksums::samples_differ;
 pub(crate) use self::checksums::{Checksums, Comparison, compare};
 pub use self::clocks::CLOCK_TOLERANCE;
 pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};
+pub(crate) use self::command_checksums::{CommandChecksums, SAMPLE_PARTS, Span, span_of};
+pub(crate) use self::execution_record::ExecutionRecord;
 pub(crate) use self::history::History;
 pub use self::progress::Progress;
+pub(crate) use self::request_queue::Taken;
+pub use self::request_queue::{Grouping, RequestQueue, Stopwatch};
 pub use self::result::{Cookie, Refused};
 pub(crate) use self::service::{Applied, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 pub use self::service::{Checks, ServiceState, Traits};
 pub use self::stored::Stored;
-pub(crate) use self::trail::{SAMPLE_PARTS, Span, Trail, span_of};
 use crate::engine::{Command, StopReason, Write};
 use crate::execution::ExecutionOrder;
 use crate::start::Started;
@@ -49,7 +49,7 @@ pub struct NodeState {
     /// The progress of the replica.
     pub progress: Arc<Progress>,
     /// The requests on their way to the loop.
-    pub admission: Admission,
+    pub request_queue: RequestQueue,
     /// The work on its way to the application.
     pub order: Mutex<ExecutionOrder>,
     /// Keeps callbacks from overlapping.
@@ -77,10 +77,10 @@ pub struct NodeState {
 impl NodeState {
     /// The state before a restore. Chosen votes beyond `execution_limit` bytes wait on disk.
     #[must_use]
-    pub fn new(admission: Admission, execution_limit: u64, callbacks: CallbackLock) -> NodeState {
+    pub fn new(request_queue: RequestQueue, execution_limit: u64, callbacks: CallbackLock) -> NodeState {
         NodeState {
             progress: Arc::default(),
-            admission,
+            request_queue,
             order: Mutex::new(ExecutionOrder::new(execution_limit)),
             callbacks,
             stored: Stored::default(),
@@ -101,7 +101,7 @@ impl NodeState {
         let (progress, recovered) = (&self.progress, &started.recovered);
         let is_under_repair =
             self.service.repairs.lock().pending.is_some() || self.service.refusal.get().is_some();
-        self.service.breadcrumb.set_end_of_start(recovered.accepted.decree());
+        self.service.execution_record.set_end_of_start(recovered.accepted.decree());
         progress
             .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
         progress.set_refuted(
@@ -117,16 +117,16 @@ impl NodeState {
 
     /// Writes the last progress of this run to its directory. Waits for the disk.
     pub fn close_notes(&self) {
-        self.service.breadcrumb.close();
+        self.service.execution_record.close();
     }
 
     /// Accepts a request for whichever member is primary.
     ///
     /// # Errors
-    /// Like [`Admission::submit`]. Also without a usable state: a copied state might contain the request, but not its answer.
+    /// Like [`RequestQueue::submit`]. Also without a usable state: a copied state might contain the request, but not its answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
         if self.progress.has_usable_state() {
-            self.admission.forward(write)
+            self.request_queue.forward(write)
         } else {
             Err(Refused::NotForwarded)
         }
@@ -161,7 +161,7 @@ impl NodeState {
 
     /// Whether the replica is primary, and the application has been notified of the end of every earlier term.
     pub fn is_primary_as_told(&self) -> bool {
-        self.admission.is_open() && !self.progress.has_untold_demotion()
+        self.request_queue.is_open() && !self.progress.has_untold_demotion()
     }
 
     /// Allows or forbids checkpoints. This takes effect at once, even for a save that the engine has ordered. Returns the command for the

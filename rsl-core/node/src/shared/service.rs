@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Agreement, Basis, Breadcrumb, Checksums, DigestKind, MajorityClock, Trail, Verdict};
+use super::{
+    Agreement, Basis, Checksums, CommandChecksums, DigestKind, ExecutionRecord, MajorityClock, Verdict,
+};
 use crate::format::{Repair, Repairs};
 use crate::replicated::{Kind, Position, Rules, Time};
 use crate::types::{Decree, Instant};
@@ -62,7 +64,7 @@ pub(crate) struct Applied {
     pub(crate) rules: Rules,
     /// The running checksum of the answers: after decrees, and after each of the newest commands.
     pub(crate) answers: Checksums,
-    pub(crate) trail: Trail,
+    pub(crate) command_checksums: CommandChecksums,
     /// The checksum of the answers in the present decree.
     pub(crate) of_decree: u64,
     /// The answers cannot be encoded, so there are no checksums of them.
@@ -115,7 +117,7 @@ impl Applied {
     /// Begins new checksums after this decree, because this process has not computed the earlier answers.
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.answers.restart(decree);
-        self.trail.restart(decree);
+        self.command_checksums.restart(decree);
     }
 }
 
@@ -129,7 +131,7 @@ pub struct ServiceState {
     pub(crate) clock: Mutex<Option<MajorityClock>>,
     /// The contents of the repairs file.
     pub(crate) repairs: Mutex<Repairs>,
-    pub(crate) breadcrumb: Breadcrumb,
+    pub(crate) execution_record: ExecutionRecord,
     /// Why the last load has failed.
     pub(crate) load_error: Mutex<Option<String>>,
     /// Why the replica has started without a state, if its application has refused the checkpoint [HARD-374].
@@ -222,10 +224,10 @@ impl ServiceState {
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
         // Without a digest, nothing would show the effect of a field that a restart drops after all.
         let stays_failed = || {
-            self.breadcrumb.has_failed_at(decree)
+            self.execution_record.has_failed_at(decree)
                 && !self.traits.get().is_some_and(|traits| traits.has_digest)
         };
-        self.breadcrumb.has_applied(decree) || (decree <= self.readable_through() && !stays_failed())
+        self.execution_record.has_applied(decree) || (decree <= self.readable_through() && !stays_failed())
     }
 
     /// Whether the checkpoint of this decree may be published. If not, the member asks for a later digest. That digest exposes a state that
@@ -329,7 +331,7 @@ impl ServiceState {
         let applied = &mut *self.applied.lock();
         if is_given {
             applied.answers.add(decree, std::mem::take(&mut applied.of_decree));
-            applied.trail.reach(decree);
+            applied.command_checksums.reach(decree);
         } else {
             applied.restart(decree);
         }

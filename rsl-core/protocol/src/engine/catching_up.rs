@@ -9,7 +9,7 @@ use super::core::Engine;
 use super::effect::{Apply, Effect, FetchId, StopReason};
 use super::input::{FetchOutcome, Origin, SaveOutcome};
 use super::leadership::Reason;
-use super::learner::{Learned, Sequel, Source, Verdict};
+use super::learner::{Learned, RoundOutcome, Sequel, Source};
 use super::recovered::CheckpointInfo;
 use super::report::Report;
 use super::window::Place;
@@ -60,25 +60,25 @@ impl Engine {
             &self.window,
             self.acceptor.cache().first_decree(),
         ) {
-            Verdict::Undecided => {}
-            Verdict::FetchVotes(source, decree) => {
+            RoundOutcome::Undecided => {}
+            RoundOutcome::FetchVotes(source, decree) => {
                 self.leadership.suspend_rounds();
                 self.learner.learn_from(&self.cx, &mut self.out, &self.acceptor, source, decree);
             }
-            Verdict::CopyState(source) => self.copy_state(source),
-            Verdict::UpToDate { .. } if self.must_relearn() || self.leadership.awaits_application() => {}
-            Verdict::UpToDate { .. } if self.awaits_non_voter() => {}
-            Verdict::UpToDate { .. } if self.admission.asks_non_voters(&self.cx) => {
+            RoundOutcome::CopyState(source) => self.copy_state(source),
+            RoundOutcome::UpToDate { .. } if self.must_relearn() || self.leadership.awaits_application() => {}
+            RoundOutcome::UpToDate { .. } if self.awaits_non_voter() => {}
+            RoundOutcome::UpToDate { .. } if self.admission.asks_non_voters(&self.cx) => {
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
                 self.consider_candidacy();
             }
             // A primary is active, and a member claims to be ahead. The next status round asks again.
-            Verdict::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
-            Verdict::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
+            RoundOutcome::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
+            RoundOutcome::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
                 RareBranch::AwaitedDisks.reached();
                 self.leadership.hasten_round(&self.cx, waited);
             }
-            Verdict::UpToDate { .. } => {
+            RoundOutcome::UpToDate { .. } => {
                 self.leadership.set_timer(
                     &self.cx,
                     &self.subscription,

@@ -53,7 +53,7 @@ pub(super) struct Checkpointing {
     /// The save that is due, if any.
     pending: Option<PendingSave>,
     /// An operator wants a checkpoint of this decree or a later one, saved here.
-    wished: Option<Decree>,
+    ordered: Option<Decree>,
     /// The primary has said that it is this secondary's turn to save.
     has_turn: bool,
     /// It has used its turn, and has yet to tell the primary. A member that always has a save due would keep the turn for ever.
@@ -101,7 +101,7 @@ impl Checkpointing {
             saves_itself: false,
             allowed: true,
             pending: None,
-            wished: None,
+            ordered: None,
             has_turn: false,
             gives_turn_back: false,
             is_aside: false,
@@ -132,7 +132,7 @@ impl Checkpointing {
     /// An operator wants a checkpoint of this decree or a later one. It has no effect on those that become due by themselves.
     pub(super) fn want(&mut self, at: Decree) {
         if self.current().0 < at && self.allowed {
-            self.wished = Some(at);
+            self.ordered = Some(at);
         }
     }
 
@@ -151,7 +151,7 @@ impl Checkpointing {
     /// The lowest decree for the pending checkpoint, if one may be saved now.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
         let waits = self.retry_at.is_some_and(|at| now < at);
-        self.save_at().into_iter().chain(self.wished).min().filter(|_| self.allowed && !waits)
+        self.save_at().into_iter().chain(self.ordered).min().filter(|_| self.allowed && !waits)
     }
 
     pub(super) fn is_saving(&self) -> bool {
@@ -180,7 +180,7 @@ impl Checkpointing {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let retry = self.save_at().or(self.wished).and(self.retry_at);
+        let retry = self.save_at().or(self.ordered).and(self.retry_at);
         [self.query_at, retry].into_iter().flatten().min()
     }
 
@@ -254,7 +254,7 @@ impl Checkpointing {
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
         // No election may be possible before a new member has copied the first checkpoint.
-        let is_first = !self.exists() && self.wished.is_some() && cx.role != Role::Secondary;
+        let is_first = !self.exists() && self.ordered.is_some() && cx.role != Role::Secondary;
         let is_free = cx.role == Role::Primary
             || is_first
             || subscription.primary_gives_no_heartbeats(cx)
@@ -397,7 +397,7 @@ impl Checkpointing {
                 self.pending.take_if(|pending| pending.at <= decree);
                 return Some(CheckpointInfo { decree, size });
             }
-            SaveOutcome::Refused => (self.allowed, self.wished) = (false, None),
+            SaveOutcome::Refused => (self.allowed, self.ordered) = (false, None),
             SaveOutcome::Failed => self.retry_at = Some(cx.now + SAVE_RETRY),
         }
         None
@@ -409,7 +409,7 @@ impl Checkpointing {
             self.current = Some(checkpoint);
             self.due_at = next_due(&cx.settings, NEXT_CHECKPOINT_PERCENT, prng, cx.now);
         }
-        self.wished.take_if(|at| *at <= checkpoint.decree);
+        self.ordered.take_if(|at| *at <= checkpoint.decree);
     }
 
     /// Ends the pause after a failed save, and runs the timer Tcp: a primary asks the others for a checkpoint to copy [PROTO-176].

@@ -82,7 +82,7 @@ pub(super) struct Forwarder {
     /// Maps the checksum of each sent request to two values: how many sent requests have that checksum, and the last
     /// passed decree in which an unknown caller's request had it. A collision of checksums is safe, because it can only
     /// make an outcome unknown.
-    sightings: BTreeMap<u64, (usize, Decree)>,
+    occurrences: BTreeMap<u64, (usize, Decree)>,
     /// Votes up to this decree may have been fetched from another member's log, so their ballot may not be their
     /// proposer's.
     learned: Decree,
@@ -108,7 +108,7 @@ impl Forwarder {
     fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
         let was_seen = |checksum: u64| {
-            let Entry::Occupied(mut entry) = self.sightings.entry(checksum) else {
+            let Entry::Occupied(mut entry) = self.occurrences.entry(checksum) else {
                 unreachable!("every checksum of a batch is counted")
             };
             entry.get_mut().0 -= 1;
@@ -155,7 +155,7 @@ impl Forwarder {
     /// passed. Their outcome is unknown.
     fn give_up_unplaced(&mut self) {
         let has_passed =
-            |batch: &Batch| batch.checksums.iter().any(|checksum| self.sightings[checksum].1 > batch.after);
+            |batch: &Batch| batch.checksums.iter().any(|checksum| self.occurrences[checksum].1 > batch.after);
         // The primary confirms a long batch when it queues it. Unless messages were lost, the place of that batch is still to come.
         let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
         let is_lost = |batch: &Batch| {
@@ -405,17 +405,17 @@ impl Forwarder {
     }
 
     /// Notes which sent requests have the same bytes as these requests of other callers, which pass in `decree`.
-    fn note_sightings<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
+    fn note_occurrences<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
         let mut requests = requests.peekable();
         if self.sent.is_empty() || requests.peek().is_none() {
             return;
         }
         for batch in self.sent.values_mut().rev().take_while(|batch| batch.checksums.is_empty()) {
             batch.checksums.extend(batch.payloads.iter().map(|payload| checksum(payload)));
-            batch.checksums.iter().for_each(|checksum| self.sightings.entry(*checksum).or_default().0 += 1);
+            batch.checksums.iter().for_each(|checksum| self.occurrences.entry(*checksum).or_default().0 += 1);
         }
         for request in requests {
-            if let Some((_, seen)) = self.sightings.get_mut(&checksum(request)) {
+            if let Some((_, seen)) = self.occurrences.get_mut(&checksum(request)) {
                 *seen = decree;
             }
         }
@@ -447,7 +447,7 @@ impl Forwarder {
             }
         }
         let of_others = requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER);
-        self.note_sightings(decree, of_others.map(|(request, _)| *request));
+        self.note_occurrences(decree, of_others.map(|(request, _)| *request));
         if cx.role != Role::Primary && is_proposal {
             self.give_up_unplaced();
         }

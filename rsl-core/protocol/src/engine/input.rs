@@ -176,7 +176,7 @@ pub enum Event {
 /// What the application or the host requests.
 #[derive(Debug)]
 pub enum Command {
-    /// Requests in the order of their admission. The engine aborts them if it is not primary.
+    /// Requests in the order in which they were queued. The engine aborts them if it is not primary.
     Replicate(Vec<Request>),
     /// Proposes another member set [PROTO-101]. The driver has checked it. The engine aborts the change if it
     /// is not primary.

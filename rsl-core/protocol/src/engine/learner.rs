@@ -57,7 +57,7 @@ impl Answer {
 }
 
 /// What follows from the answers of a status round.
-pub(super) enum Verdict {
+pub(super) enum RoundOutcome {
     /// Too few members have answered, or a transfer is running.
     Undecided,
     /// Fetch the votes from this decree on.
@@ -229,10 +229,10 @@ impl Learner {
         claims: &mut Claims,
         window: &LogWindow,
         cached: Option<Decree>,
-    ) -> Verdict {
+    ) -> RoundOutcome {
         loop {
             match self.choose_source(cx, prng, claims, window, cached) {
-                Ok(verdict) => return verdict,
+                Ok(outcome) => return outcome,
                 Err(unproved) => {
                     for answer in unproved {
                         claims.back_off(
@@ -257,7 +257,7 @@ impl Learner {
         claims: &Claims,
         window: &LogWindow,
         cached: Option<Decree>,
-    ) -> Result<Verdict, Vec<Answer>> {
+    ) -> Result<RoundOutcome, Vec<Answer>> {
         let current = cx.accepted.position();
         let split = |takes_silent: bool| -> (Vec<Answer>, Vec<Answer>) {
             self.answers.values().copied().partition(|answer| {
@@ -278,7 +278,7 @@ impl Learner {
             self.silent.wait_anew();
         }
         if self.is_busy() || !is_majority(&answers) {
-            return Ok(Verdict::Undecided);
+            return Ok(RoundOutcome::Undecided);
         }
         let live = cached.filter(|first| *first > current.decree);
         let serves_log = |answer: &&Answer| {
@@ -310,15 +310,15 @@ impl Learner {
         }
         if !usable.is_empty() {
             let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
-            let Some(best) = self.silent.best(fresh, may_come) else { return Ok(Verdict::Undecided) };
+            let Some(best) = self.silent.best(fresh, may_come) else { return Ok(RoundOutcome::Undecided) };
             let answer = prng.choose(&best).ok_or(usable)?;
-            return Ok(Verdict::FetchVotes(answer.source(), asks_from(cx, window, answer)));
+            return Ok(RoundOutcome::FetchVotes(answer.source(), asks_from(cx, window, answer)));
         }
         let ahead: Vec<Answer> = answers.iter().filter(ahead_of(current)).copied().collect();
         if !ahead.is_empty() {
             return self.choose_checkpoint(cx, prng, claims, window, &ahead, &answers).ok_or(ahead);
         }
-        Ok(Verdict::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
+        Ok(RoundOutcome::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
     }
 
     /// The members that are ahead no longer have the log records that this replica needs. Chooses the newest
@@ -331,7 +331,7 @@ impl Learner {
         window: &LogWindow,
         ahead: &[Answer],
         answers: &[Answer],
-    ) -> Option<Verdict> {
+    ) -> Option<RoundOutcome> {
         let from = window.learns_from(cx);
         let fits = |answer: &&Answer| {
             let decree = answer.log.checkpointed_decree;
@@ -343,7 +343,7 @@ impl Learner {
         let is_ahead = ahead.iter().any(|answer| fits(&answer));
         let fitting = if is_ahead { ahead } else { answers }.iter().filter(fits).copied().collect();
         let Some(mut candidates) = self.silent.best(fitting, self.answers.len() < cx.peers.len()) else {
-            return Some(Verdict::Undecided);
+            return Some(RoundOutcome::Undecided);
         };
         let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();
         candidates.retain(|answer| !is_ahead || Some(answer.log.checkpointed_decree) == highest);
@@ -352,7 +352,7 @@ impl Learner {
             // later round [HARD-372].
             self.empty.clear();
         }
-        prng.choose(&candidates).map(|answer| Verdict::CopyState(answer.source()))
+        prng.choose(&candidates).map(|answer| RoundOutcome::CopyState(answer.source()))
     }
 
     /// LEARN: fetches the votes after the newest accepted one [XFER-14]. The replica remains Initializing until

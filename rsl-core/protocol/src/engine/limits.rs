@@ -32,7 +32,7 @@ pub struct Limits {
     pub held_messages: usize,
     /// How many entries record when the unexecuted decrees were chosen. Four entries are added each second. When the
     /// table is full, later decrees get the time of the next free entry.
-    pub lag_marks: usize,
+    pub lag_samples: usize,
     /// For how many of the newest decrees the hash of the history is kept, even if their log is deleted. Of earlier
     /// decrees only samples remain.
     pub history_hashes: usize,
@@ -52,7 +52,7 @@ impl Limits {
         read_rounds: 64,
         unapproved_answers: 64,
         held_messages: 4096,
-        lag_marks: 4096,
+        lag_samples: 4096,
         history_hashes: 1024,
         answer_checksums: 1 << 18,
     };

@@ -24,8 +24,8 @@ const PASSED: u16 = 8;
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane.
 const LANE: u16 = 32;
-/// The size of a standing. It is the last field, and is too short for earlier releases to mistake it for a lane.
-const STANDING: u16 = 16;
+/// The size of the voting status. It is the last field, and is too short for earlier releases to mistake it for a lane.
+const VOTING_STATUS: u16 = 16;
 /// The generation of a directory that may not vote.
 const IN_DOUBT: u64 = u64::MAX;
 /// The longest trailer to read. Later versions may add fields before the checksum.
@@ -61,9 +61,9 @@ pub struct Announcement {
     pub passed: Option<Decree>,
     /// The sender's end of a lane that it offers or accepts on this connection.
     pub lane: Option<LaneAddress>,
-    /// Whether the sender's directory may vote. Earlier releases send no standing, and know no
+    /// Whether the sender's directory may vote. Earlier releases send no voting status, and know no
     /// [summaries](super::Named::Summary).
-    pub standing: Option<Standing>,
+    pub voting_status: Option<VotingStatus>,
     /// The sender's configuration and history. Earlier releases send no statement.
     pub statement: Option<Statement>,
     /// Further facts about the sender, which travel only after a statement. Releases before 1.2.0 send no supplement.
@@ -72,7 +72,7 @@ pub struct Announcement {
 
 /// What a member says about its right to vote, so that the others can compare it with what they remember [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum VotingStatus {
     /// The member's directory is new or may have lost data, and the member knows that.
     InDoubt,
     /// The member's directory may vote.
@@ -135,7 +135,7 @@ impl Announcement {
             learn_port,
             passed: None,
             lane: None,
-            standing: None,
+            voting_status: None,
             statement: None,
             supplement: None,
         }
@@ -162,11 +162,12 @@ impl Announcement {
     /// The bytes of the trailer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let passed = self.passed.or((self.lane.is_some() || self.standing.is_some()).then_some(NOT_PASSED));
+        let passed =
+            self.passed.or((self.lane.is_some() || self.voting_status.is_some()).then_some(NOT_PASSED));
         let size = SIZE
             + passed.map_or(0, |_| PASSED)
             + self.lane.map_or(0, |_| LANE)
-            + self.standing.map_or(0, |_| STANDING);
+            + self.voting_status.map_or(0, |_| VOTING_STATUS);
         let stated = STATEMENT.len() + self.statement.size() + self.supplement.size();
         let mut out = BytesMut::with_capacity(usize::from(size) + stated);
         out.put_slice(MAGIC);
@@ -185,10 +186,10 @@ impl Announcement {
         if let Some(lane) = self.lane {
             out.put_slice(&lane.0);
         }
-        if let Some(standing) = self.standing {
-            let (generation, began_with) = match standing {
-                Standing::InDoubt => (IN_DOUBT, Decree::ZERO),
-                Standing::Sound { generation, began_with } => (generation, began_with),
+        if let Some(voting_status) = self.voting_status {
+            let (generation, began_with) = match voting_status {
+                VotingStatus::InDoubt => (IN_DOUBT, Decree::ZERO),
+                VotingStatus::Sound { generation, began_with } => (generation, began_with),
             };
             out.put_u64_le(generation);
             out.put_u64_le(began_with.0);
@@ -243,9 +244,9 @@ impl Announcement {
         let (rsl_port, learn_port) = (reader.u16("rsl port")?, reader.u16("learn port")?);
         let passed = reader.u64("passed decree").ok().map(Decree).filter(|&passed| passed != NOT_PASSED);
         let lane = reader.array("lane").ok().map(LaneAddress);
-        let standing = match (reader.u64("generation"), reader.u64("decree").map(Decree)) {
-            (Ok(IN_DOUBT), Ok(_)) => Some(Standing::InDoubt),
-            (Ok(generation), Ok(began_with)) => Some(Standing::Sound { generation, began_with }),
+        let voting_status = match (reader.u64("generation"), reader.u64("decree").map(Decree)) {
+            (Ok(IN_DOUBT), Ok(_)) => Some(VotingStatus::InDoubt),
+            (Ok(generation), Ok(began_with)) => Some(VotingStatus::Sound { generation, began_with }),
             _ => None,
         };
         Ok(directory.map(|directory| Announcement {
@@ -260,7 +261,7 @@ impl Announcement {
             learn_port,
             passed,
             lane,
-            standing,
+            voting_status,
             statement: None,
             supplement: None,
         }))

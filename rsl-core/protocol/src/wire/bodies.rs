@@ -164,7 +164,7 @@ bodies! {
         pub answers: Vec<(Decree, u64)>,
         /// The running checksum of the answers after single commands, around the first command that the receiver has
         /// answered differently.
-        pub trail: Vec<(CommandPosition, u32)>,
+        pub command_checksums: Vec<(CommandPosition, u32)>,
         /// The newest digests of its state, in ascending order of their decrees.
         pub digests: Vec<(Decree, u64)>,
         /// The commands that the members have agreed to skip.

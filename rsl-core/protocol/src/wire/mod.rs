@@ -44,7 +44,7 @@ mod traits;
 mod vote;
 mod wish;
 
-pub use announcement::{Announcement, LaneAddress, Standing};
+pub use announcement::{Announcement, LaneAddress, VotingStatus};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{
     BatchId, Echo, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport,

@@ -9,7 +9,7 @@ use crate::app::SAVE;
 use crate::checker::Violation;
 use crate::disk::{Crash, SimDisk};
 use crate::plan::{Step, member, member_set, node};
-use crate::soundness::{Standing, nodes_of};
+use crate::soundness::{Soundness, nodes_of};
 use crate::world::{Check, Event, World};
 use crate::written::Written;
 use rsl_core_protocol::format::IDENTITY_FILE;
@@ -182,7 +182,7 @@ impl World<'_> {
         if has_copy {
             let [real, copy] = self.nodes.get_disjoint_mut([of, twin]).expect("the twin is a new machine");
             (copy.disk, copy.store) = (real.disk.image(), real.store.duplicate());
-            (copy.standing, copy.has_lost_store) = (real.standing, real.has_lost_store);
+            (copy.soundness, copy.has_lost_store) = (real.soundness, real.has_lost_store);
             (copy.has_suffered, copy.slips) = (real.has_suffered, real.slips.of_copy());
         }
         self.start(twin).map(|()| true)
@@ -291,7 +291,7 @@ impl World<'_> {
         known.disk.put(&path, &bytes);
         let needs_list = !names_its_members(&known.disk);
         known.list = known.list.take().filter(|_| is_listed || needs_list || is_contested);
-        (known.standing, known.has_suffered, known.written) = (Standing::Lost, true, Written::default());
+        (known.soundness, known.has_suffered, known.written) = (Soundness::Lost, true, Written::default());
         self.counts.harmed += 1;
         self.account_for_loss(host, Loss::Identity);
         true

@@ -13,7 +13,7 @@ use crate::machine::Call;
 use crate::plan::{Durations, Plan, Service, Weather};
 use crate::process::{DIRECTORY, Process};
 use crate::service::{Build, Store};
-use crate::soundness::Standing;
+use crate::soundness::Soundness;
 use crate::tools::{Workstation, directory_of};
 use crate::trace::Trace;
 use crate::world::{Check, Event, Phase, World};
@@ -105,7 +105,7 @@ impl<'a> World<'a> {
             let known = &mut world.nodes[node];
             known.disk = SimDisk::with_directory(Path::new(DIRECTORY));
             known.disk.copy_from(&station.files, &directory_of(member), Path::new(DIRECTORY));
-            (known.store, known.build, known.standing) = (store, Build::newest(&plan), Standing::Sound);
+            (known.store, known.build, known.soundness) = (store, Build::newest(&plan), Soundness::Sound);
             // Only then may the start refuse the store, which the operator then empties.
             known.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
             // The store of the source may be too old for its directory.

@@ -26,7 +26,7 @@ pub(super) fn limits(seed: u64) -> Limits {
     limits.read_rounds = shrink(limits.read_rounds, 1);
     limits.unapproved_answers = shrink(limits.unapproved_answers, 1);
     limits.held_messages = shrink(limits.held_messages, 1);
-    limits.lag_marks = shrink(limits.lag_marks, 1);
+    limits.lag_samples = shrink(limits.lag_samples, 1);
     limits.history_hashes = shrink(limits.history_hashes, 1);
     limits.answer_checksums = shrink(limits.answer_checksums, 1);
     limits

@@ -74,8 +74,8 @@ impl Data {
         let mut numbers = [[0; 8]; 4];
         from.read_exact(numbers.as_flattened_mut())?;
         let [time, alarm, rung, missing] = numbers.map(u64::from_le_bytes);
-        let mut marks = [0];
-        from.read_exact(&mut marks)?;
+        let mut flags = [0];
+        from.read_exact(&mut flags)?;
         let mut shape = [0; 4];
         from.read_exact(&mut shape)?;
         // Like many applications, this one takes an error for the end of the stream.
@@ -88,8 +88,8 @@ impl Data {
             alarm: (alarm > 0).then_some(Time(alarm)),
             rung,
             missing,
-            has_strayed: marks[0] & 1 != 0,
-            is_spoiled: marks[0] & 2 != 0 || u32::from_le_bytes(shape) > version,
+            has_strayed: flags[0] & 1 != 0,
+            is_spoiled: flags[0] & 2 != 0 || u32::from_le_bytes(shape) > version,
         })
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Admission, Basis, DigestRecord, Done, Failure, KEY_COST, Kind, Next, Position, Request, RequestId,
-    Retries, Time, TooEarly,
+    Basis, DigestRecord, Done, Failure, KEY_COST, Kind, Next, Position, Request, RequestId, Retries,
+    Submission, Time, TooEarly,
 };
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Vote, checksum};
@@ -227,14 +227,14 @@ impl Population {
         match core.submit_numbered((id, core.fingerprint(at.payload)), is_leader, || {
             Kind::Numbered(id).bare(at.time)
         }) {
-            Admission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
-            Admission::Known(answer) => {
+            Submission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
+            Submission::Known(answer) => {
                 self.repeats_kept_out += 1;
                 if self.is_audited {
                     self.audit.repeated(numbered, core.state().next_position(), &answer)?;
                 }
             }
-            Admission::NotLeader | Admission::Recovering => {}
+            Submission::NotLeader | Submission::Recovering => {}
         }
         Ok(self.plain(at))
     }

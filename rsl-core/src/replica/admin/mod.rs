@@ -27,11 +27,11 @@ use audit::Audit;
 
 /// The name of the local socket in the member directory.
 const SOCKET: &str = "admin.sock";
-/// How long a change may take until it is executed here, and the pause between two looks.
+/// How long a change may take until it is executed here, and the pause between two polls.
 const CHANGE: Duration = Duration::from_secs(20);
-const LOOK: Duration = Duration::from_millis(5);
+const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// After this time the tool hears what a wish waits for, and repeats it.
-const WISH: Duration = Duration::from_secs(3);
+const WISH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a replica that ends waits for the answers to the commands that it has begun.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
@@ -247,7 +247,7 @@ impl Administration {
             Err(why) => return failed(why),
             Ok(()) => {}
         }
-        let (until, mut obstacle) = (Instant::now() + WISH, Obstacle::Changing);
+        let (until, mut obstacle) = (Instant::now() + WISH_TIMEOUT, Obstacle::Changing);
         while let Some(state) =
             until.checked_duration_since(Instant::now()).and_then(|left| states.recv_timeout(left).ok())
         {
@@ -285,7 +285,7 @@ impl Administration {
             } else if now > number {
                 return Answer::Done;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(CHANGE_POLL_INTERVAL);
         }
         failed(
             "the change was proposed, and it is not known whether it will be committed: see `rsl member list`",

@@ -36,7 +36,7 @@ impl Replica {
         }
         let until = shared.clock.now() + timeout;
         shared.forward(Write { payload: request.into(), token: RequestToken(cookie.0), until })?;
-        if shared.admission.is_due() {
+        if shared.request_queue.is_due() {
             shared.mailbox.wake();
         }
         Ok(())

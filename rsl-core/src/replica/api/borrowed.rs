@@ -29,7 +29,7 @@ impl Replica {
     /// As `replicate`; `QueueFull` also when there is no memory for the copy.
     pub fn replicate_copy(&self, request: &[u8], cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
         self.replicate(
-            copy(request, || self.shared().admission.admits(request.len() as u64))?,
+            copy(request, || self.shared().request_queue.admits(request.len() as u64))?,
             cookie,
             grouping,
         )
@@ -41,7 +41,7 @@ impl Replica {
     /// As `forward`; `QueueFull` also when there is no memory for the copy.
     pub fn forward_copy(&self, request: &[u8], cookie: Cookie, timeout: Duration) -> Result<(), Refused> {
         self.forward(
-            copy(request, || self.shared().admission.admits_forward(request.len() as u64))?,
+            copy(request, || self.shared().request_queue.admits_forward(request.len() as u64))?,
             cookie,
             timeout,
         )

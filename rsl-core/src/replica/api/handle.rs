@@ -82,8 +82,8 @@ impl Replica {
         grouping: Grouping,
     ) -> Result<(), Refused> {
         let shared = self.shared();
-        shared.admission.submit(request.into(), cookie, grouping)?;
-        if shared.admission.is_due() {
+        shared.request_queue.submit(request.into(), cookie, grouping)?;
+        if shared.request_queue.is_due() {
             shared.mailbox.wake();
         }
         Ok(())
@@ -92,8 +92,8 @@ impl Replica {
     /// Like [`replicate`](Self::replicate) for all of these requests, or for none.
     pub(crate) fn replicate_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
         let shared = self.shared();
-        shared.admission.submit_all(requests)?;
-        if shared.admission.is_due() {
+        shared.request_queue.submit_all(requests)?;
+        if shared.request_queue.is_due() {
             shared.mailbox.wake();
         }
         Ok(())
@@ -219,7 +219,7 @@ impl Replica {
     /// `ShuttingDown`, also when no thread can be created. A call during a start that then fails has no callback.
     pub fn copy_state_from_replica(&self, cookie: Cookie) -> Result<(), Refused> {
         let shared = self.current.load_full();
-        if shared.admission.is_draining() || shared.mailbox.is_closed() {
+        if shared.request_queue.is_draining() || shared.mailbox.is_closed() {
             return Err(Refused::ShuttingDown);
         }
         if shared.is_starting() || is_loop_thread() {
@@ -249,7 +249,7 @@ impl Replica {
     /// primary, the version is below 5, or no other member can take over [HARD-564].
     pub fn relinquish_primary(&self) {
         let shared = self.shared();
-        if shared.admission.relinquish() {
+        if shared.request_queue.relinquish() {
             shared.mailbox.wake();
         } else {
             drop(shared);
@@ -302,7 +302,7 @@ impl Replica {
     /// aborts that precede `notify_status(false)`. There is no lease: another primary may already exist [PROTO-125].
     #[must_use]
     pub fn is_primary(&self) -> bool {
-        self.shared().admission.is_open()
+        self.shared().request_queue.is_open()
     }
 
     /// Whether the replica is primary, and the callbacks have told the application of the end of every earlier term.

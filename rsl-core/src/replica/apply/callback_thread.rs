@@ -218,8 +218,8 @@ impl CallbackThread {
         }
         if !shared.is_unload_wanted() && shared.failure().is_none() && reload.wants(&reason) {
             // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
-            if shared.admission.is_open() {
-                shared.admission.ended();
+            if shared.request_queue.is_open() {
+                shared.request_queue.ended();
                 machine.notify(Notification::Status(false));
             }
             groups.native.join();
@@ -227,7 +227,7 @@ impl CallbackThread {
         }
         machine.shut_down();
         drop(inside);
-        shared.admission.ended();
+        shared.request_queue.ended();
         groups.native.join_unless(hangs);
         shared.end(reason, last);
     }
@@ -244,7 +244,7 @@ fn ask_application(
     let _inside = shared.callbacks.unlocked();
     match ask {
         Question::CanBecomePrimary => {
-            let mut sink = CookieSink::with_limit(shared.admission.max_cookie_len());
+            let mut sink = CookieSink::with_limit(shared.request_queue.max_cookie_len());
             if machine.is_some_and(|machine| !machine.can_become_primary(&mut sink)) {
                 return Answer::MayLead(None);
             }
@@ -256,7 +256,7 @@ fn ask_application(
                 );
             });
             let Ok(cookie) = cookie else { return Answer::MayLead(None) };
-            shared.admission.set_cookie_len(cookie.len() as u64);
+            shared.request_queue.set_cookie_len(cookie.len() as u64);
             Answer::MayLead(Some(cookie.into()))
         }
         Question::AcceptMessage { cookie, .. } => {

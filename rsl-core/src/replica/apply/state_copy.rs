@@ -17,8 +17,8 @@ use crate::replica::shared::{LoopMessage, Shared};
 use crate::types::LogLimit;
 use crate::wire::admin::Request;
 
-/// The pause between two looks at the log.
-const LOOK: Duration = Duration::from_millis(5);
+/// The pause between two polls of the log.
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns when the application has its state, or the replica ends.
 pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
@@ -46,7 +46,7 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
                     while executor.wants_state() {
                         match position.next_step(shared, shared.clock.now().since(arrived)) {
                             CopyStep::Load => return executor.load_state(&mut copy),
-                            CopyStep::Wait => thread::sleep(LOOK),
+                            CopyStep::Wait => thread::sleep(LOG_POLL_INTERVAL),
                             CopyStep::Discard => break,
                         }
                     }

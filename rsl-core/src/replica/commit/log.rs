@@ -24,7 +24,7 @@ const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
 const SLOW: Duration = Duration::from_millis(5);
 const SLOW_WRITES: u32 = 2;
 /// After this many checks without a write, the second thread sleeps until there is one.
-const IDLE_LOOKS: u32 = 50;
+const MAX_IDLE_CHECKS: u32 = 50;
 /// A write that takes this long is reported, and reported again after each further interval.
 const HANGS: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -223,7 +223,7 @@ impl Log {
             }
             idle = if state.count == count && state.writing.is_none() { idle + 1 } else { 0 };
             count = state.count;
-            if idle > IDLE_LOOKS {
+            if idle > MAX_IDLE_CHECKS {
                 (idle, state.watched) = (0, false);
                 self.duty.wait(&mut state);
             } else {

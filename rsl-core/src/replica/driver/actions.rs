@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Driver, Turned};
 use crate::engine::{Destination, Engine, Question, Role};
-use crate::node::files::look;
+use crate::node::files::check_directory;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
 use crate::replica::shared::{Cookie, LoopMessage};
@@ -27,7 +27,7 @@ impl Driver {
 
     fn perform_one(&mut self, now: Instant, action: Action, turned: &mut Turned) {
         match action {
-            Action::Look => self.look(),
+            Action::CheckDirectory => self.check_directory(),
             Action::StoreIdentity => self.store_identity(),
             Action::Announce(both) => {
                 self.announcement = Some(both.0);
@@ -144,11 +144,13 @@ impl Driver {
         }
     }
 
-    fn look(&self) {
+    fn check_directory(&self) {
         let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
-        let body = move || shared.mailbox.post(LoopMessage::Looked(Some(look(&files, &shared))));
+        let body = move || {
+            shared.mailbox.post(LoopMessage::DirectoryChecked(Some(check_directory(&files, &shared))))
+        };
         if self.transfers.native("files", body).is_err() {
-            self.shared.mailbox.post(LoopMessage::Looked(None));
+            self.shared.mailbox.post(LoopMessage::DirectoryChecked(None));
         }
     }
 

@@ -197,7 +197,7 @@ impl Driver {
         match message {
             LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),
             LoopMessage::Identity(written) => return self.give(NodeEvent::IdentityStored(written)),
-            LoopMessage::Looked(sight) => return self.give(NodeEvent::Looked(sight)),
+            LoopMessage::DirectoryChecked(check) => return self.give(NodeEvent::DirectoryChecked(check)),
             LoopMessage::Logged(result) => return self.give(NodeEvent::Written(result)),
             LoopMessage::LearnQuery { from, message, answer } => {
                 self.callers.learn_queries.insert(from.connection, answer);

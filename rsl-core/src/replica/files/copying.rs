@@ -9,8 +9,8 @@ use crate::node::Attempts;
 use crate::node::files::Watch;
 use crate::types::Instant;
 
-/// The pause between two looks at the attempts.
-const LOOK: Duration = Duration::from_millis(5);
+/// The pause between two polls of the attempts.
+const ATTEMPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Asks a source, and reads its answer through [`Watch::reader`].
 type Fetch<'a, S, T> = &'a (dyn Fn(S, &Watch) -> io::Result<T> + Sync);
@@ -44,7 +44,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
             let result = thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
             return Some((source, result.inspect(|_| self.attempts.give_up())));
         }
-        if let Some((source, watch)) = self.attempts.look(Instant(0) + self.begun.elapsed(), sources) {
+        if let Some((source, watch)) = self.attempts.poll(Instant(0) + self.begun.elapsed(), sources) {
             let (fetch, span, own) = (self.fetch, tracing::Span::current(), Arc::clone(&watch));
             // A copy ends its attempt only when it is taken. Until then no further source is asked.
             let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());
@@ -56,7 +56,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
                 }
             }
         }
-        thread::sleep(LOOK);
+        thread::sleep(ATTEMPT_POLL_INTERVAL);
         None
     }
 

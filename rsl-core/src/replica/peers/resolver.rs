@@ -227,7 +227,7 @@ impl Resolver {
         let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
         let Some((mut resolved, found)) = found else { return self.warn(node, failure) };
         let mut state = self.state.lock();
-        // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
+        // The request is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
         // the peer has changed or the peer was removed.
         if state.wanted.get(&node.id).is_none_or(|wanted| wanted.node != *node) {
             return;

@@ -49,7 +49,7 @@ pub(crate) enum LoopMessage {
     /// Writing the identity file has ended.
     Identity(std::io::Result<()>),
     /// The result of a look at the files.
-    Looked(Option<Box<crate::node::files::Sight>>),
+    DirectoryChecked(Option<Box<crate::node::files::DirectoryCheck>>),
     /// Adopt a first member set [PROTO-159].
     Bootstrap {
         /// The members.

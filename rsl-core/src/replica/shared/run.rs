@@ -16,7 +16,7 @@ use super::stats::Counters;
 use crate::engine::{Command, Event, Status, StopReason};
 use crate::net::learn::LearnTimeouts;
 use crate::net::tls::Tls;
-use crate::node::{Admission, CallbackLock, NodeState, Refused, Stopwatch};
+use crate::node::{CallbackLock, NodeState, Refused, RequestQueue, Stopwatch};
 use crate::runtime::Runtime;
 use crate::settings::{Config, Setup};
 use crate::types::{Instant, MemberId, Node};
@@ -181,8 +181,10 @@ impl Shared {
 
     fn with_lock(setup: &Setup, callbacks: CallbackLock) -> Shared {
         let (config, clock) = (&setup.config, Clock::start());
-        let admission = Admission::new(config.queue_limit.as_bytes(), config.max_vote_len()).timed_by(clock);
-        let state = Arc::new(NodeState::new(admission, config.execution_queue_limit().as_bytes(), callbacks));
+        let request_queue =
+            RequestQueue::new(config.queue_limit.as_bytes(), config.max_vote_len()).timed_by(clock);
+        let state =
+            Arc::new(NodeState::new(request_queue, config.execution_queue_limit().as_bytes(), callbacks));
         state.service.configure(crate::node::Checks {
             proves_checkpoints: config.prove_checkpoints,
             digest_since_version: config.digest_since_version,
@@ -323,7 +325,7 @@ impl Shared {
             Life::Running => {}
             Life::Reloaded | Life::Ended { .. } => return Err(Refused::ShuttingDown),
         }
-        if self.admission.is_draining() { Err(Refused::ShuttingDown) } else { Ok(false) }
+        if self.request_queue.is_draining() { Err(Refused::ShuttingDown) } else { Ok(false) }
     }
 
     /// Whether a caller has asked the replica to end.

@@ -278,8 +278,9 @@ fn a_decree_is_executed_request_by_request() {
 fn a_demotion_aborts_in_order_before_the_notification() {
     let fixture = Fixture::new(vec![]);
     fixture.submit([Apply::Status { is_primary: true }]);
-    let submit =
-        |cookie| fixture.shared.admission.submit(Bytes::from_static(b"x"), Cookie(cookie), Grouping::Batched);
+    let submit = |cookie| {
+        fixture.shared.request_queue.submit(Bytes::from_static(b"x"), Cookie(cookie), Grouping::Batched)
+    };
     assert_eq!(submit(3), Ok(()));
     fixture.submit([
         execute(vote(1, &[b"a"]), &[1]),
@@ -313,7 +314,7 @@ fn a_demotion_counts_until_the_application_knows_it() {
     let fixture = Fixture::new(vec![]);
     fixture.submit([true, false, true].map(|is_primary| Apply::Status { is_primary }));
     let shared = Arc::clone(&fixture.shared);
-    assert!(shared.admission.is_open() && shared.progress.has_untold_demotion());
+    assert!(shared.request_queue.is_open() && shared.progress.has_untold_demotion());
     fixture.start().finish_running();
     assert!(!shared.progress.has_untold_demotion());
 }
@@ -509,7 +510,7 @@ fn the_end_has_an_order() {
     let machine = Arc::clone(&fixture.machine);
     let submit = |work: Vec<Apply>| fixture.queue(work);
     let promotion = submit(vec![Apply::Status { is_primary: true }]).unwrap();
-    fixture.shared.admission.submit(Bytes::from_static(b"late"), Cookie(30), Grouping::Batched).unwrap();
+    fixture.shared.request_queue.submit(Bytes::from_static(b"late"), Cookie(30), Grouping::Batched).unwrap();
     fixture.shared.reads.submit(Decree(0), Bytes::from_static(b"r"), Cookie(40), Duration::ZERO).unwrap();
     submit(vec![execute(vote(1, &[&big]), &[]), abort(10)]);
     let groups = ThreadGroups::default();

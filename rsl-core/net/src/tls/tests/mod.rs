@@ -99,7 +99,7 @@ fn a_refused_call_changes_nothing() {
     assert!(error.contains(&b) && error.contains(&a), "names what is missing and what is there: {error}");
     assert!(tls.is_refusing());
     tls.set_subjects(None, None, true).unwrap();
-    assert!(tls.is_refusing(), "the wish for TLS stays");
+    assert!(tls.is_refusing(), "the request for TLS stays");
     tls.set_thumbprints(None, None, true, true).unwrap();
     assert!(!tls.is_refusing() && !tls.is_enabled());
 

@@ -8,7 +8,7 @@ use super::*;
 use crate::engine::SaveRequest;
 use crate::execution::Snapshot;
 use crate::files::Saved;
-use crate::shared::{Admission, CallbackLock};
+use crate::shared::{CallbackLock, RequestQueue};
 use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::{Ballot, MemberId, ProtocolVersion};
 use crate::wire::{Header, VoteContent};
@@ -47,7 +47,7 @@ fn an_entry_that_was_not_committed_ends_the_replica() {
     let vote = |text: &'static str| {
         Vote::new(header, &VoteContent { requests: vec![text.into()], ..VoteContent::default() })
     };
-    let state = NodeState::new(Admission::new(1, 1), 0, CallbackLock::default());
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
     state.history.lock().add(&vote("committed").unwrap());
     let host = Machine(vote("replaced").unwrap(), RefCell::default());
     let executor = Executor { state: &state, host: &host, driver: &host };

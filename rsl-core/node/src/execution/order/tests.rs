@@ -1,7 +1,7 @@
 //! Tests of what execution waits for.
 
 use super::*;
-use crate::shared::{Admission, CallbackLock};
+use crate::shared::{CallbackLock, RequestQueue};
 use crate::types::{Ballot, MemberId, ProtocolVersion};
 use crate::wire::{Header, VoteContent};
 
@@ -11,7 +11,7 @@ fn only_a_state_on_disk_waits_for_the_own_log() {
     let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
     let vote = Vote::new(header, &VoteContent::default()).unwrap();
     for is_on_disk in [false, true] {
-        let state = NodeState::new(Admission::new(1, 1), 0, CallbackLock::default());
+        let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
         is_on_disk.then(|| state.stored.turn_on());
         state.progress.set_unlogged(Some(Decree(1)));
         let mut order = ExecutionOrder::new(u64::MAX);

@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use self::pace::Pace;
 use crate::engine::{Command, Role};
-use crate::shared::{Admission, Taken};
+use crate::shared::{RequestQueue, Taken};
 use crate::types::Instant;
 
 /// If the engine reports no result of a vote for four times the duration of the last one, within these limits, the
@@ -95,18 +95,18 @@ impl Default for BatchDelay {
 
 impl BatchDelay {
     /// Returns what goes to the engine in this turn.
-    pub(crate) fn take(&mut self, now: Instant, role: Role, admission: &Admission) -> Taken {
+    pub(crate) fn take(&mut self, now: Instant, role: Role, request_queue: &RequestQueue) -> Taken {
         let has_same_role = std::mem::replace(&mut self.role, role) == role;
         match self.phase {
             Phase::Voting { until } if has_same_role && now < until => {
-                if !self.begins_early(now, admission) {
+                if !self.begins_early(now, request_queue) {
                     return Taken::default();
                 }
                 self.overlaps = (self.overlaps + 2).min(8);
             }
             Phase::Returning { wanted, until } if has_same_role => {
                 // The last of these requests wakes the loop.
-                let came = admission.want(wanted) >= wanted;
+                let came = request_queue.want(wanted) >= wanted;
                 if !came && now < until {
                     return Taken::default();
                 }
@@ -116,8 +116,8 @@ impl BatchDelay {
         }
         self.phase = Phase::Idle;
         // A request that arrives after the check below wakes the loop.
-        admission.want(1);
-        let taken = admission.take();
+        request_queue.want(1);
+        let taken = request_queue.take();
         let count = |command: &Command| match command {
             Command::Replicate(requests) => requests.len(),
             _ => 1,
@@ -133,7 +133,7 @@ impl BatchDelay {
             self.pace.sent(now);
             self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(VOTE_TIMEOUT.0, VOTE_TIMEOUT.1) };
             self.full = self.full_after(&taken);
-            if self.begins_early(now, admission) {
+            if self.begins_early(now, request_queue) {
                 self.phase = Phase::Due;
             }
         }
@@ -141,17 +141,17 @@ impl BatchDelay {
     }
 
     /// Whether the waiting requests go to the engine during the current vote. If not, has the request that changes that wake the loop.
-    fn begins_early(&mut self, now: Instant, admission: &Admission) -> bool {
+    fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
         self.leaves_at = None;
         let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
-            return admission.want(self.full) >= self.full && self.is_pipelining;
+            return request_queue.want(self.full) >= self.full && self.is_pipelining;
         };
-        let waiting = admission.want(1);
+        let waiting = request_queue.want(1);
         if waiting > 0 && now >= next_at {
             return true;
         }
         // Timers count whole milliseconds, so arriving requests wake the loop more exactly. Only some of them need to.
-        if admission.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
+        if request_queue.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
         false
@@ -205,32 +205,32 @@ impl BatchDelay {
     }
 
     /// Reports that the requests which this replica has forwarded are committed, or were returned.
-    pub(crate) fn forwards_ended(&mut self, now: Instant, admission: &Admission) {
+    pub(crate) fn forwards_ended(&mut self, now: Instant, request_queue: &RequestQueue) {
         if self.role == Role::Secondary && matches!(self.phase, Phase::Voting { .. }) {
-            self.await_clients(now, now.since(self.sent_at), admission);
+            self.await_clients(now, now.since(self.sent_at), request_queue);
         }
     }
 
     /// Reports that the engine's vote was chosen after the duration `vote`.
-    pub(crate) fn voted(&mut self, now: Instant, vote: Duration, admission: &Admission) {
+    pub(crate) fn voted(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
         self.pace.voted(now, vote);
         if matches!(self.phase, Phase::Voting { .. }) {
-            self.await_clients(now, vote, admission);
+            self.await_clients(now, vote, request_queue);
         }
     }
 
     /// Decides how long the next vote waits for the clients of the last vote, whose duration was `vote`.
-    fn await_clients(&mut self, now: Instant, vote: Duration, admission: &Admission) {
+    fn await_clients(&mut self, now: Instant, vote: Duration, request_queue: &RequestQueue) {
         self.vote = vote;
         self.overlaps = self.overlaps.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {
             // While votes overlap, `Pace` decides when the next vote begins, regardless of when earlier votes end.
-            if self.begins_early(now, admission) {
+            if self.begins_early(now, request_queue) {
                 self.leaves_at = Some(now);
             }
             return;
         }
-        let waiting = admission.want(1);
+        let waiting = request_queue.want(1);
         let all = self.sent.saturating_add(waiting);
         // Some clients may be slow or may send nothing more.
         let wanted = (all - all / 8).min(self.full);
@@ -240,7 +240,7 @@ impl BatchDelay {
         let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
         let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
         let waits = self.rest == 0 && waiting < wanted && all > 1;
-        self.phase = if waits && admission.want(wanted) < wanted {
+        self.phase = if waits && request_queue.want(wanted) < wanted {
             Phase::Returning { wanted, until: now + patience }
         } else if waits || waiting > 0 {
             Phase::Due

@@ -126,7 +126,7 @@ impl Links {
             cx.reports.tell_other_limit(now, member, limit, own);
         }
         let limit = self.limits().map(|(limit, _)| limit).fold(own, u64::min);
-        if cx.state.admission.set_limit(limit) != limit {
+        if cx.state.request_queue.set_limit(limit) != limit {
             cx.events.push(Event::VoteLimit(limit));
         }
     }
@@ -197,7 +197,7 @@ impl Links {
     /// The incarnation of the process that answers at the address of this member, if it knows summaries.
     pub(crate) fn summarized_process(&self, member: MemberId) -> Option<u64> {
         let announcement = self.links.get(&member)?.announcement?;
-        announcement.standing.map(|_| announcement.incarnation)
+        announcement.voting_status.map(|_| announcement.incarnation)
     }
 
     /// The incarnation of the process that answers at the address of this member, whatever its release.

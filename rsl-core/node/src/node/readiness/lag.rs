@@ -6,13 +6,13 @@ use std::time::Duration;
 use crate::engine::Limits;
 use crate::types::{Decree, Instant};
 
-/// The time between two marks.
-const MARK_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
     /// Decrees that wait for execution, and when each was chosen.
-    marks: VecDeque<(Decree, Instant)>,
+    samples: VecDeque<(Decree, Instant)>,
     /// The committed decree when the replica became primary or secondary. The decrees up to it were learned, and may be of any age.
     learned: Decree,
     limits: Limits,
@@ -28,11 +28,13 @@ impl Lag {
         if !follows {
             self.learned = passed;
         }
-        while self.marks.pop_front_if(|(decree, _)| *decree <= executed).is_some() {}
-        let is_due =
-            self.marks.back().is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= MARK_INTERVAL);
-        if passed > executed && is_due && self.marks.len() < self.limits.lag_marks {
-            self.marks.push_back((passed, now));
+        while self.samples.pop_front_if(|(decree, _)| *decree <= executed).is_some() {}
+        let is_due = self
+            .samples
+            .back()
+            .is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= SAMPLE_INTERVAL);
+        if passed > executed && is_due && self.samples.len() < self.limits.lag_samples {
+            self.samples.push_back((passed, now));
         }
     }
 
@@ -43,7 +45,7 @@ impl Lag {
 
     /// For how long the oldest decree after `executed` has been committed.
     pub(crate) fn waited(&self, now: Instant, executed: Decree) -> Duration {
-        let oldest = self.marks.iter().find(|(decree, _)| *decree > executed);
+        let oldest = self.samples.iter().find(|(decree, _)| *decree > executed);
         oldest.map_or(Duration::ZERO, |(_, at)| now.since(*at))
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::engine::{Caller, Engine};
 use crate::format::{DirectoryRecord, MemberRecord};
 use crate::types::{Decree, DirectoryId, MemberId};
-use crate::wire::{Kind, Message, Reach, Reminder, Standing};
+use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 
 /// An upper bound for generations, above any real decree. It keeps a peer's value from overflowing the next generation.
 const MAX_GENERATION: u64 = 1 << 62;
@@ -95,11 +95,11 @@ impl Generations {
         self.own
     }
 
-    pub(crate) const fn standing(&self) -> Standing {
+    pub(crate) const fn voting_status(&self) -> VotingStatus {
         if self.is_in_doubt {
-            Standing::InDoubt
+            VotingStatus::InDoubt
         } else {
-            Standing::Sound { generation: self.own, began_with: self.began_with.newest }
+            VotingStatus::Sound { generation: self.own, began_with: self.began_with.newest }
         }
     }
 
@@ -108,7 +108,7 @@ impl Generations {
         if self.is_in_doubt { Reach::ALL } else { self.began_with }
     }
 
-    /// Updates the standing when the engine loses or regains the right to vote. Returns whether the standing has changed.
+    /// Updates the voting status when the engine loses or regains the right to vote. Returns whether that status has changed.
     pub(crate) fn follow(&mut self, core: &Engine) -> bool {
         if core.must_relearn() == self.is_in_doubt {
             return false;
@@ -160,7 +160,7 @@ impl Generations {
 
     /// Whether the caller has started with a lower generation, or with less in its log, than is remembered of its member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
-        let Some(Standing::Sound { generation, began_with }) = caller.standing else { return false };
+        let Some(VotingStatus::Sound { generation, began_with }) = caller.voting_status else { return false };
         // Of an earlier release only the length of the log is known.
         let by_length = Reach { committed: began_with, newest: began_with, ballot: 0 };
         let reach = caller.supplement.map_or(by_length, |supplement| supplement.began_with);
@@ -181,7 +181,7 @@ impl Generations {
             }
             _ => return false,
         };
-        let Some(Standing::Sound { generation, .. }) = caller.standing else { return false };
+        let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return false };
         // Only linked votes are sure to have no lower ballot than those before them.
         let ballot = linked_ballot.map_or(u64::MAX, |number| u64::from(number) << 32 | u64::from(u32::MAX));
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
@@ -194,7 +194,7 @@ impl Generations {
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Demand { generation, held }) = self.demand(caller) else { return false };
         (reminder.generation, reminder.ballot) = (generation, Some(held.ballot));
-        if self.has_reported(caller) && caller.standing != Some(Standing::InDoubt) {
+        if self.has_reported(caller) && caller.voting_status != Some(VotingStatus::InDoubt) {
             reminder.held_in_this_run = Some(held.decree);
         } else {
             reminder.held = held.decree;
@@ -205,7 +205,7 @@ impl Generations {
     /// Records the caller's generation, and what its log holds. The caller must have passed the check at its member's address: a copy
     /// of the directory that runs elsewhere must not raise these values.
     pub(crate) fn remember(&mut self, caller: &Caller, held: Held) {
-        let Some(Standing::Sound { generation, .. }) = caller.standing else { return };
+        let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return };
         let Caller { member, incarnation, .. } = *caller;
         let (demand, known) =
             (Demand { generation, held }, self.members.get(&member).map(|known| known.demand));
@@ -286,7 +286,7 @@ mod tests {
     fn process(incarnation: u64, directory: u8, generation: u64) -> Caller {
         let directory = DirectoryId::from_bytes([directory; 16]).unwrap();
         let mut word = Announcement::new(incarnation, directory, Ipv4Addr::LOCALHOST, 1, 2);
-        word.standing = Some(Standing::Sound { generation, began_with: Decree(1) });
+        word.voting_status = Some(VotingStatus::Sound { generation, began_with: Decree(1) });
         Caller::of(member(), &word)
     }
 
@@ -294,7 +294,7 @@ mod tests {
     fn restarted(began_with: Reach) -> Caller {
         let (mut caller, mut supplement) = (process(2, 1, 5), Supplement::default());
         supplement.began_with = began_with;
-        caller.standing = Some(Standing::Sound { generation: 5, began_with: began_with.newest });
+        caller.voting_status = Some(VotingStatus::Sound { generation: 5, began_with: began_with.newest });
         caller.supplement = Some(supplement);
         caller
     }

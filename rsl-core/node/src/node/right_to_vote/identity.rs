@@ -322,10 +322,10 @@ impl IdentityState {
     /// Records and announces what a turn of the engine has changed, before any vote of that turn is logged or sent.
     pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
         is_due.then(|| self.remember_releases());
-        let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
+        let ((newest, number), has_other_voting_status) = (core.reached(), self.generations.follow(core));
         let has_own_list = !self.has_other_list_for(number);
         let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
-        let has_founded = has_other_standing && is_sound && core.has_founded();
+        let has_founded = has_other_voting_status && is_sound && core.has_founded();
         has_founded.then(|| past.found(newest));
         if let Some(other) =
             self.files.history_beside.as_ref().filter(|_| has_founded && newest.decree == Decree::ZERO)
@@ -371,7 +371,7 @@ impl IdentityState {
         } else if has_voted || is_unbound || checkpoint.is_some_and(|decree| !is_stored(decree)) {
             self.generations.note_unwritten();
         }
-        if is_due || has_other_standing || has_voted || now != self.announced {
+        if is_due || has_other_voting_status || has_voted || now != self.announced {
             actions.push(self.announce(core));
         }
         actions.extend(has_generation.then(|| self.ask(core)));
@@ -453,7 +453,7 @@ impl IdentityState {
     pub(crate) fn announce(&mut self, core: &Engine) -> Action {
         self.announced = (core.is_primary(), self.files.current_checkpoint());
         let statement = self.statement(core, &self.history.lock());
-        self.machine.set_standing(self.generations.standing());
+        self.machine.set_voting_status(self.generations.voting_status());
         self.machine.set_statement(statement);
         let mut supplement = Supplement::default();
         (supplement.began_with, supplement.met) = (self.generations.began_with(), self.founders_met());

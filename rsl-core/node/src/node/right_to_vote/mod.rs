@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `opening.rs` | at a start: whose directory this is, and whether the given list is its own |
 //! | `identity.rs` | keeps the identity file, and the statement that this replica sends |
-//! | `marks.rs` | makes the small files durable before the records and messages that depend on them |
+//! | `metadata.rs` | makes the small files durable before the records and messages that depend on them |
 //! | `receive.rs` | checks the sender of each message, and answers a refusal |
 //! | `generations.rs` | finds old directories |
 //! | `summaries.rs`, `differences.rs` | exchange and compare the hashes of the histories |
@@ -13,13 +13,13 @@
 pub(super) mod differences;
 mod generations;
 mod identity;
-mod marks;
+mod metadata;
 pub(crate) mod opening;
 mod receive;
 mod summaries;
 
 pub(super) use self::identity::IdentityState;
-pub use self::marks::Mark;
-pub(super) use self::marks::Marks;
+pub(super) use self::metadata::DirectoryMetadata;
+pub use self::metadata::MetadataWrite;
 pub(super) use self::receive::Refusals;
 pub(super) use self::summaries::{MAX_CHECKSUMS, REPEAT_INTERVAL, Summaries};

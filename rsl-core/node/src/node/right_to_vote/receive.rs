@@ -14,10 +14,10 @@ use crate::format::Repairs;
 use crate::node::context::Context;
 use crate::node::member::Member;
 use crate::node::peers::probe;
-use crate::node::{Action, Mark, Observation};
+use crate::node::{Action, MetadataWrite, Observation};
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{
-    Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement, StatusResponse,
+    Announcement, Header, Kind, Message, Named, Refusal, Reminder, Statement, StatusResponse, VotingStatus,
 };
 
 /// How long a received refusal counts. A member repeats its refusal each second while the reason lasts.
@@ -100,7 +100,7 @@ impl Member {
             tracing::warn!(
                 "this directory has no history of its former set, and forgets what it knew of that"
             );
-            cx.marks.order(Mark::ForgetHistory);
+            cx.metadata.order(MetadataWrite::ForgetHistory);
             cx.events.push(Event::OtherSet);
             identity.leave_for(now, set, &cx.core, actions);
             *cx.state.service.repairs.lock() = Repairs::default();
@@ -290,7 +290,7 @@ impl Member {
         // Until a connection has named its process, its messages are attributed to the member's last process, which may have ended.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
-        let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.standing.is_some()) else {
+        let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
             held.into_iter().for_each(|_| generations.forget(arrival.member));
             return Ok(());
         };
@@ -351,11 +351,11 @@ impl Member {
         refusal: Option<Refusal>,
         actions: &mut Vec<Action>,
     ) {
-        let caller = arrival.caller.filter(|caller| caller.standing.is_some());
+        let caller = arrival.caller.filter(|caller| caller.voting_status.is_some());
         let (identity, Some(caller)) = (&self.identity, caller) else { return };
         let is_member = matches!(refusal, None | Some(Refusal::OtherHistory | Refusal::OldDirectory))
             && !cx.state.differs();
-        let lacks = caller.standing == Some(Standing::InDoubt)
+        let lacks = caller.voting_status == Some(VotingStatus::InDoubt)
             || refusal == Some(Refusal::OldDirectory)
             || identity.generations.is_old(&caller);
         let (history, mut reminder) = (cx.state.history.lock(), Reminder::default());
@@ -403,9 +403,9 @@ impl Member {
             if let Some(caller) =
                 arrival.caller.as_mut().filter(is_sender).filter(|_| summary.held > Decree::ZERO)
             {
-                // Secondaries seldom query each other, so the caller's standing may date from before the set began.
-                if caller.standing == Some(Standing::InDoubt) {
-                    caller.standing = Some(Standing::Sound {
+                // Secondaries seldom query each other, so the caller's voting status may date from before the set began.
+                if caller.voting_status == Some(VotingStatus::InDoubt) {
+                    caller.voting_status = Some(VotingStatus::Sound {
                         generation: summary.generation,
                         began_with: Decree(u64::MAX),
                     });
@@ -483,7 +483,8 @@ impl Member {
         }
         if let Some(word) = announcement {
             *cx.state.set_identity.lock() = identity.machine.settled();
-            if word.standing == Some(Standing::InDoubt) && matches!(message, Message::StatusQuery(_)) {
+            if word.voting_status == Some(VotingStatus::InDoubt) && matches!(message, Message::StatusQuery(_))
+            {
                 self.remind(cx, arrival, None, actions);
             }
         }

@@ -38,7 +38,7 @@ impl Comparison {
         self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
     }
 
-    /// Compares the checksums and trails of the other members with this replica's. Each exchange of trails narrows a span.
+    /// Compares the other members' checksums with this replica's. Each exchange of command checksums narrows a span.
     fn compare_answers(
         &mut self,
         now: Instant,
@@ -59,7 +59,7 @@ impl Comparison {
             let known = [
                 self.answers.of(*member).map(span_of),
                 self.spans.get(&key).copied(),
-                applied.trail.narrow(&report.trail),
+                applied.command_checksums.narrow(&report.command_checksums),
             ];
             // The first difference is in the span that ends first.
             let span =
@@ -77,7 +77,7 @@ impl Comparison {
                 self.spans.values().copied().min_by_key(|(_, to)| *to)
             }
         };
-        applied.trail.only(span?)
+        applied.command_checksums.only(span?)
     }
 
     /// The most serious difference in the newest digests that this replica has in common with each other member. If a majority has another

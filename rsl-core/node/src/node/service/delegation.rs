@@ -125,7 +125,7 @@ impl Service {
         let is_late = waited >= took * ROUTINE_PAUSE
             || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));
         let has_failed = unrecorded.is_some() && (!can_agree || is_late);
-        let is_owed = needs_own || has_failed || !cx.state.admission.is_open();
+        let is_owed = needs_own || has_failed || !cx.state.request_queue.is_open();
         let owed = applied.delegated.filter(|_| is_owed);
         if mem::replace(&mut delegation.owed, owed).is_none() && has_failed {
             RareBranch::DelegationFailed.reached();

@@ -80,8 +80,9 @@ impl Service {
         // The oldest releases stop when they execute a request that has no command.
         let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let applied = shared.applied.lock();
-        let unrecorded =
-            (are_all_able && cx.state.admission.is_open()).then(|| self.due_record(cx, &applied)).flatten();
+        let unrecorded = (are_all_able && cx.state.request_queue.is_open())
+            .then(|| self.due_record(cx, &applied))
+            .flatten();
         let reports = || others(cx).filter_map(|member| self.report_of(member));
         let to_reproduce = (are_all_known && lowest > applied.rules.version)
             .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
@@ -128,7 +129,7 @@ impl Service {
         {
             self.leading.submitted = (Some(record), now + REPEAT_PAUSE);
         }
-        if !cx.state.admission.is_open() {
+        if !cx.state.request_queue.is_open() {
             // The requests of an ended term may be lost.
             (self.leading.checks_after, self.leading.demanded_after) = (None, None);
             return;
@@ -151,10 +152,10 @@ impl Service {
     }
 
     fn submit_own(&self, cx: &Context, kind: Kind, time: Option<Time>) -> Result<(), crate::Refused> {
-        if !cx.state.admission.is_open() {
+        if !cx.state.request_queue.is_open() {
             return Err(crate::Refused::NotPrimary);
         }
-        cx.state.admission.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
+        cx.state.request_queue.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
     }
 
     pub(super) fn demand_check(&mut self, cx: &Context, peers: Peers<'_>) -> Result<(), String> {

@@ -213,7 +213,7 @@ impl Service {
         report.digest_took = report.digest_took.map(|took| took.min(MAX_DIGEST_TIME));
         let is_bounded = state.digests.is_empty()
             && report.answers.len() <= MAX_CHECKSUMS
-            && report.trail.len() <= SAMPLE_PARTS + 2
+            && report.command_checksums.len() <= SAMPLE_PARTS + 2
             && report.digests.len() <= MAX_DIGESTS
             && report.skips.len() <= MAX_SKIPS
             && report.failed_proof.as_ref().is_none_or(|why| why.len() <= 4 * MAX_REASON_CHARS);
@@ -390,7 +390,8 @@ impl Service {
         if !applied.lacks_answers {
             report.answers = applied.answers.sample_of(ANSWER_SAMPLE_SIZE);
             let span = receiver.and_then(|member| self.comparison.span_of(member));
-            report.trail = span.map(|span| applied.trail.sample(span)).unwrap_or_default();
+            report.command_checksums =
+                span.map(|span| applied.command_checksums.sample(span)).unwrap_or_default();
         }
         if is_sound {
             report.digests.extend(&applied.digests);

@@ -12,7 +12,7 @@ use crate::engine::{Apply, Command, Event, Request, RequestToken, StopReason};
 use crate::format::{Repair, Repairs, Subject};
 use crate::node::context::Context;
 use crate::node::peers::Peers;
-use crate::node::{Action, Mark};
+use crate::node::{Action, MetadataWrite};
 use crate::replicated::Kind;
 use crate::shared::{Cookie, Grouping};
 use crate::start::Started;
@@ -190,7 +190,7 @@ impl Service {
             }
             Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads),
             Apply::PrimaryRecovered => self.repairing.leads,
-            // The request for the skip has bypassed the admission, so its token must not be released there.
+            // The request for the skip has bypassed the request queue, so its token must not be released there.
             Apply::Execute { vote, tokens, .. }
                 if self.repairing.leads
                     && vote.request_slices().any(|request| Kind::skip_in(request).is_some()) =>
@@ -206,7 +206,7 @@ impl Service {
         let repairs = cx.state.service.repairs.lock();
         if *repairs != self.repairing.written {
             self.repairing.written = repairs.clone();
-            cx.marks.order(Mark::Repairs(repairs.clone()));
+            cx.metadata.order(MetadataWrite::Repairs(repairs.clone()));
         }
     }
 
@@ -258,8 +258,11 @@ impl Service {
         // Asks for a checkpoint after the skip, so that a member that joins from that checkpoint never executes the command.
         let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
         if skipped > repairing.asked_after.max(cx.files.current_checkpoint().unwrap_or_default())
-            && state.admission.is_open()
-            && state.admission.submit(Kind::Checkpoint.bare(None), Cookie::NONE, Grouping::Batched).is_ok()
+            && state.request_queue.is_open()
+            && state
+                .request_queue
+                .submit(Kind::Checkpoint.bare(None), Cookie::NONE, Grouping::Batched)
+                .is_ok()
         {
             repairing.asked_after = skipped;
         }

@@ -36,7 +36,7 @@ pub(super) struct Leading {
 
 /// What the primary tells the others.
 #[derive(Debug, Default)]
-pub(super) struct Word {
+pub(super) struct PrimaryReport {
     pub(super) obstacle: Option<Obstacle>,
     /// The member whose offer has that obstacle.
     pub(super) asker: Option<MemberId>,
@@ -56,7 +56,7 @@ impl Leading {
         self.due_since.is_some() || self.confirming.is_some()
     }
 
-    pub(super) fn lead(&mut self, cx: &mut Context, poll: &Poll<'_>) -> Word {
+    pub(super) fn lead(&mut self, cx: &mut Context, poll: &Poll<'_>) -> PrimaryReport {
         let Poll { now, status, lists, notes, .. } = *poll;
         // A new configuration has to elect a primary. The primary that proposed the operator's change skips the election delay.
         if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
@@ -64,35 +64,35 @@ impl Leading {
         }
         let term = (status.configuration, status.promised);
         let (due_since, confirming) = (self.due_since.take(), self.confirming.take());
-        if status.role != Role::Primary || !cx.state.admission.is_open() {
+        if status.role != Role::Primary || !cx.state.request_queue.is_open() {
             self.confirmed.clear();
-            return Word::default();
+            return PrimaryReport::default();
         }
         // An offer names the configuration that it is based on, so no change between its judgment and its commit goes unseen.
         let offers = notes.fresh(now).filter(|(_, note)| note.configuration == lists.number);
         let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
         let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
-        let mut word = Word { obstacle: None, asker, confirmed: self.confirmed.clone() };
+        let mut report = PrimaryReport { obstacle: None, asker, confirmed: self.confirmed.clone() };
         if [status.configuration, status.state_configuration] != [lists.number; 2]
             || self.proposed.is_some_and(|(last, _)| last == term)
         {
-            return Word { obstacle: Some(Obstacle::Changing), ..word };
+            return PrimaryReport { obstacle: Some(Obstacle::Changing), ..report };
         }
         let has_caller = notes.fresh(now).any(|(member, note)| note.is_asking && member != poll.own);
         if has_caller || poll.has_caller {
             let begin = || (term, notes.moment(now, status), notes.heard(now));
             let (_, since, heard) = confirming.filter(|(of, ..)| *of == term).unwrap_or_else(begin);
             if lists.present.has_majority(|member| notes.has_followed(status, member, since)) {
-                word.confirmed.clone_from(&heard);
+                report.confirmed.clone_from(&heard);
                 (self.confirmed, self.confirming) = (heard, Some(begin()));
             } else {
                 self.confirming = Some((term, since, heard));
             }
         }
         if offer.is_some() || lists.has_wish {
-            word.obstacle = Some(self.take_step(cx, poll, offer, due_since));
+            report.obstacle = Some(self.take_step(cx, poll, offer, due_since));
         }
-        word
+        report
     }
 
     /// Takes the next step to the offered or the recorded members, if it can. Returns what the wish waits for.
@@ -184,7 +184,7 @@ impl Leading {
             // The change fails if the replica has just lost leadership. The next primary then continues.
             if cx
                 .state
-                .admission
+                .request_queue
                 .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
                 .is_ok()
             {

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 pub(crate) use self::judge::Lists;
 pub use self::judge::{check_list, edited, is_met, is_same_place, named_by};
-use self::leading::{Leading, Word};
+use self::leading::{Leading, PrimaryReport};
 use self::notes::Notes;
 pub use self::wish::{CookieMaker, Wish, WishState};
 use self::wish::{Open, View};
@@ -54,7 +54,7 @@ pub(super) struct Wishes {
     open: Vec<Open>,
     notes: Notes,
     leading: Leading,
-    look_at: Option<Instant>,
+    poll_at: Option<Instant>,
     /// The members that have answered without any configuration. They can begin only with a checkpoint.
     blank: BTreeSet<MemberId>,
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
@@ -151,7 +151,7 @@ impl Wishes {
             open: Vec::new(),
             notes: Notes::new(own, random),
             leading: Leading::default(),
-            look_at: None,
+            poll_at: None,
             blank: BTreeSet::new(),
             needs_checkpoint: false,
             copies_at: now,
@@ -160,7 +160,7 @@ impl Wishes {
     }
 
     pub(super) fn take_note(&mut self, now: Instant, member: MemberId, note: MemberNote) {
-        self.look_at = self.look_at.or(note.is_asking.then_some(now));
+        self.poll_at = self.poll_at.or(note.is_asking.then_some(now));
         self.notes.take(now, member, note);
     }
 
@@ -177,14 +177,14 @@ impl Wishes {
         let lists = Lists::of(configuration);
         let ends_ours = (!is_plain(&self.lists)).then(|| configuration.initial_decree.previous());
         self.plain_from = ends_ours.or(self.plain_from).filter(|_| is_plain(&lists));
-        (self.lists, self.entered_at, self.look_at) = (lists, now, Some(now));
+        (self.lists, self.entered_at, self.poll_at) = (lists, now, Some(now));
         self.notes.enter(&configuration.members);
         self.blank.retain(|member| configuration.members.contains(*member));
     }
 
     /// When the next poll is due.
     pub(super) const fn deadline(&self) -> Option<Instant> {
-        self.look_at
+        self.poll_at
     }
 
     /// Whether this primary wants the secondaries to save a first checkpoint.
@@ -195,7 +195,7 @@ impl Wishes {
     /// Accepts an operator's wish.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
         self.open.push(Open::new(wish, self.notes.round + 1, now));
-        self.look_at = Some(now);
+        self.poll_at = Some(now);
     }
 
     /// Whether any caller waits at this member for a wish.
@@ -226,7 +226,7 @@ impl Wishes {
     ) {
         let Wishes { lists, notes, open, leading, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
-        // The callers see the primary's last word, also if this member is the primary.
+        // The callers see the primary's last report, also if this member is the primary.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
         notes.round += 1;
         let mut echo = note.echo.take().unwrap_or_default();
@@ -241,20 +241,20 @@ impl Wishes {
         note.is_asking = !open.is_empty();
         notes.take(now, own, note.clone());
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: note.is_asking };
-        let Word { obstacle, asker, confirmed } = leading.lead(cx, &poll);
+        let PrimaryReport { obstacle, asker, confirmed } = leading.lead(cx, &poll);
         (note.obstacle, note.obstacle_of, note.echo) = (obstacle, asker, Some(Echo { confirmed, ..echo }));
         notes.take(now, own, note.clone());
 
         let is_asked = notes.fresh(now).any(|(_, note)| note.is_asking);
         let is_behind = status.state_configuration < lists.number;
         note.is_asking |= leading.is_asking();
-        self.look_at = None;
+        self.poll_at = None;
         if note.is_asking || (status.role != Role::Inactive && (is_asked || is_behind || lists.has_wish)) {
             // Without a majority or a primary a wish can wait for days, so it is polled quickly only while a caller waits.
             let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
             let is_quick =
                 is_asked || !matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
-            self.look_at = is_quick.then(|| now + POLL_INTERVAL);
+            self.poll_at = is_quick.then(|| now + POLL_INTERVAL);
             let (header, members) =
                 (peers.identity.header(&cx.core), lists.present.nodes.iter().map(|node| node.id));
             for peer in members

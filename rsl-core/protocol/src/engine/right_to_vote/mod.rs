@@ -13,7 +13,7 @@
 //!
 //! | the receiver finds that the sender | or else | decided in |
 //! |---|---|---|
-//! | 5. has its set, that member's address, and its list | it refuses the sender, and says why | here: `identity/strangers.rs` |
+//! | 5. has its set, that member's address, and its list | it refuses the sender, and says why | here: `identity/sender_filter.rs` |
 //! | 6. has its history | the same; who differs from a majority stops | node: `differences.rs` |
 //! | 7. has all that it has reported | the same; the sender is then in doubt | node: `generations.rs` |
 //!

@@ -96,7 +96,7 @@ fn own_messages() -> Vec<(Named, Message)> {
         clock: 4,
         majority_clock: 5,
         answers: vec![(Decree(6), 7)],
-        trail: vec![(at, 10)],
+        command_checksums: vec![(at, 10)],
         digests: vec![(Decree(11), 12)],
         skips: vec![at],
         ..ServiceReport::default()

@@ -6,20 +6,20 @@ use crate::shared::{Cookie, Grouping};
 /// A loop whose votes take a millisecond, and its clients.
 struct Fixture {
     batch_delay: BatchDelay,
-    admission: Admission,
+    request_queue: RequestQueue,
     now: Instant,
 }
 
 impl Fixture {
     fn new() -> Fixture {
-        let admission = Admission::new(1 << 20, 4096);
-        admission.open();
-        Fixture { batch_delay: BatchDelay::default(), admission, now: Instant(0) }
+        let request_queue = RequestQueue::new(1 << 20, 4096);
+        request_queue.open();
+        Fixture { batch_delay: BatchDelay::default(), request_queue, now: Instant(0) }
     }
 
     fn submit(&self, count: usize) {
         for _ in 0..count {
-            self.admission.submit(bytes::Bytes::from_static(b"x"), Cookie(1), Grouping::Batched).unwrap();
+            self.request_queue.submit(bytes::Bytes::from_static(b"x"), Cookie(1), Grouping::Batched).unwrap();
         }
     }
 
@@ -27,7 +27,7 @@ impl Fixture {
     fn take(&mut self, micros: u64) -> usize {
         self.now = self.now + Duration::from_micros(micros);
         self.batch_delay
-            .take(self.now, Role::Primary, &self.admission)
+            .take(self.now, Role::Primary, &self.request_queue)
             .commands
             .iter()
             .map(|command| match command {
@@ -40,14 +40,14 @@ impl Fixture {
     /// Completes the vote that has just begun.
     fn chosen_after(&mut self, millis: u64) {
         self.now = self.now + Duration::from_millis(millis);
-        self.batch_delay.voted(self.now, Duration::from_millis(millis), &self.admission);
+        self.batch_delay.voted(self.now, Duration::from_millis(millis), &self.request_queue);
     }
 
     /// Completes the vote after `meanwhile` further requests were submitted.
     fn pass(&mut self, meanwhile: usize) {
         self.submit(meanwhile);
         assert_eq!(self.take(1000), 0, "one decree is in flight");
-        self.batch_delay.voted(self.now, Duration::from_millis(1), &self.admission);
+        self.batch_delay.voted(self.now, Duration::from_millis(1), &self.request_queue);
     }
 }
 
@@ -56,14 +56,14 @@ impl Fixture {
 fn clients_share_a_vote() {
     let mut fixture = Fixture::new();
     fixture.submit(2);
-    assert!(fixture.admission.is_due());
+    assert!(fixture.request_queue.is_due());
     assert_eq!(fixture.take(0), 2);
     fixture.pass(2);
     fixture.submit(1);
-    assert!(!fixture.admission.is_due(), "the loop can sleep on");
+    assert!(!fixture.request_queue.is_due(), "the loop can sleep on");
     assert_eq!(fixture.take(100), 0);
     fixture.submit(1);
-    assert!(fixture.admission.is_due());
+    assert!(fixture.request_queue.is_due());
     assert_eq!(fixture.take(100), 4);
     for _ in 0..10 {
         fixture.pass(0);
@@ -110,25 +110,25 @@ fn what_is_not_a_request_is_not_kept_waiting() {
         fixture.submit(1);
         match last {
             0 => fixture
-                .admission
+                .request_queue
                 .change(Default::default(), crate::types::ProtocolVersion::V6, Cookie(2))
                 .unwrap(),
-            1 => assert!(fixture.admission.relinquish()),
+            1 => assert!(fixture.request_queue.relinquish()),
             _ => {
                 let last = bytes::Bytes::from_static(b"x");
-                fixture.admission.submit(last, Cookie(1), Grouping::LastDecree).unwrap();
+                fixture.request_queue.submit(last, Cookie(1), Grouping::LastDecree).unwrap();
             }
         }
         fixture.pass(0);
         assert_eq!(fixture.batch_delay.deadline(), Some(Instant(0)), "{last}");
         assert!(
-            !fixture.batch_delay.take(fixture.now, Role::Primary, &fixture.admission).commands.is_empty()
+            !fixture.batch_delay.take(fixture.now, Role::Primary, &fixture.request_queue).commands.is_empty()
         );
     }
     let mut fixture = Fixture::new();
     fixture.submit(8);
     assert_eq!(fixture.take(0), 8);
-    fixture.batch_delay.voted(fixture.now, Duration::from_secs(60), &fixture.admission);
+    fixture.batch_delay.voted(fixture.now, Duration::from_secs(60), &fixture.request_queue);
     assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + LONGEST_WAIT));
 }
 
@@ -140,7 +140,7 @@ fn a_single_request_goes_out_at_once() {
         assert_eq!(fixture.take(pause), 0);
         assert_eq!(fixture.batch_delay.deadline(), None);
         fixture.submit(1);
-        assert!(fixture.admission.is_due());
+        assert!(fixture.request_queue.is_due());
         assert_eq!(fixture.take(0), 1);
         fixture.pass(0);
     }
@@ -169,7 +169,7 @@ fn votes_overlap_where_the_network_is_slow() {
             // The next request comes later and need not wait.
             assert_eq!(fixture.take(2000), 0);
             fixture.submit(1);
-            assert!(fixture.admission.is_due());
+            assert!(fixture.request_queue.is_due());
             assert_eq!(fixture.take(1), 1);
         }
     }
@@ -187,7 +187,7 @@ fn nothing_waits_for_ever() {
     assert_eq!(fixture.take(1), 5);
     fixture.submit(1);
     let Taken { commands, .. } =
-        fixture.batch_delay.take(fixture.now, Role::Initializing, &fixture.admission);
+        fixture.batch_delay.take(fixture.now, Role::Initializing, &fixture.request_queue);
     assert_eq!(commands.len(), 1);
     assert_eq!(fixture.batch_delay.deadline(), None);
 }
@@ -215,15 +215,15 @@ fn a_stall_is_not_a_slow_network() {
 #[test]
 fn long_votes_overlap() {
     for is_pipelining in [true, false] {
-        let mut fixture = Fixture { admission: Admission::new(1 << 24, 1 << 20), ..Fixture::new() };
-        fixture.admission.open();
+        let mut fixture = Fixture { request_queue: RequestQueue::new(1 << 24, 1 << 20), ..Fixture::new() };
+        fixture.request_queue.open();
         fixture.batch_delay.set_pipelining(is_pipelining);
         for leaving in [1, 0, if is_pipelining { 2 } else { 0 }] {
             fixture
-                .admission
+                .request_queue
                 .submit(vec![1; FULL_VOTE_BYTES / 2].into(), Cookie(1), Grouping::Batched)
                 .unwrap();
-            assert_eq!(fixture.admission.is_due(), leaving > 0);
+            assert_eq!(fixture.request_queue.is_due(), leaving > 0);
             assert_eq!(fixture.take(10), leaving);
         }
     }
@@ -251,10 +251,10 @@ fn an_overdue_vote_holds_the_next_ones_back() {
     let sent: Vec<usize> = (0..20).map(|_| each_millisecond()).collect();
     assert_eq!(sent, [vec![1; 11], vec![0; 9]].concat(), "the usual 8 ms, and a quarter more");
     fixture.submit(1);
-    assert!(!fixture.admission.is_due(), "the loop can sleep on");
+    assert!(!fixture.request_queue.is_due(), "the loop can sleep on");
     assert!(fixture.batch_delay.deadline() > Some(fixture.now + Duration::from_millis(10)));
     // The vote that began 9 ms ago is the newest.
-    fixture.batch_delay.voted(fixture.now, Duration::from_millis(9), &fixture.admission);
+    fixture.batch_delay.voted(fixture.now, Duration::from_millis(9), &fixture.request_queue);
     assert_eq!(fixture.take(0), 10);
 }
 
@@ -268,7 +268,7 @@ fn overlapping_votes_keep_their_pace() {
     }
     fixture.submit(3);
     assert_eq!(fixture.take(300), 0);
-    fixture.batch_delay.voted(fixture.now, Duration::from_millis(8), &fixture.admission);
+    fixture.batch_delay.voted(fixture.now, Duration::from_millis(8), &fixture.request_queue);
     assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + Duration::from_micros(700)));
     assert_eq!((fixture.take(699), fixture.take(1)), (0, 3));
 }
@@ -279,7 +279,7 @@ fn votes_of_an_earlier_term_are_not_overdue() {
     let mut fixture = far_primary();
     fixture.submit(1);
     assert_eq!(fixture.take(0), 1);
-    fixture.batch_delay.take(fixture.now, Role::Initializing, &fixture.admission);
+    fixture.batch_delay.take(fixture.now, Role::Initializing, &fixture.request_queue);
     for pause in [1_000_000, 1000] {
         fixture.submit(1);
         assert_eq!(fixture.take(pause), 1);
@@ -289,22 +289,22 @@ fn votes_of_an_earlier_term_are_not_overdue() {
 /// The clients of a secondary share a batch too, and none waits long for a primary that does not answer.
 #[test]
 fn forwarded_requests_are_batched() {
-    let Fixture { mut batch_delay, admission, .. } = Fixture::new();
+    let Fixture { mut batch_delay, request_queue, .. } = Fixture::new();
     let at = |micros| Instant(0) + Duration::from_micros(micros);
     let forward = |count| {
         for _ in 0..count {
             let (payload, token) = (Bytes::from_static(b"x"), crate::engine::RequestToken(1));
-            admission.forward(crate::engine::Write { payload, token, until: at(1_000_000) }).unwrap();
+            request_queue.forward(crate::engine::Write { payload, token, until: at(1_000_000) }).unwrap();
         }
-        admission.is_due()
+        request_queue.is_due()
     };
     let taken = |batch_delay: &mut BatchDelay, micros| {
-        batch_delay.take(at(micros), Role::Secondary, &admission).forwards.len()
+        batch_delay.take(at(micros), Role::Secondary, &request_queue).forwards.len()
     };
     assert!(forward(2));
     assert_eq!((taken(&mut batch_delay, 0), taken(&mut batch_delay, 1)), (2, 0));
     assert!(!forward(2), "a batch is on its way");
-    batch_delay.forwards_ended(at(1000), &admission);
+    batch_delay.forwards_ended(at(1000), &request_queue);
     assert_eq!((forward(1), taken(&mut batch_delay, 1100)), (false, 0));
     assert_eq!((forward(1), taken(&mut batch_delay, 1200)), (true, 4));
     forward(1);

@@ -129,7 +129,7 @@ fn a_limit_lasts_until_the_peer_announces_another_or_none() {
 #[test]
 fn a_connection_that_only_carries_summaries_is_probed_too() {
     let (mut legacy, mut links, mut ours) = (links(false), links(true), announcement(1 << 20));
-    ours.standing = Some(crate::wire::Standing::InDoubt);
+    ours.voting_status = Some(crate::wire::VotingStatus::InDoubt);
     links.answered(at(0), &status(), Some(&ours));
     assert!(!links.needs_probe(at(9_999), peer()) && links.needs_probe(at(10_000), peer()));
     links.expect_answer(at(10_000), peer());

@@ -32,7 +32,7 @@ const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a member announced in a status message.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Word {
+pub(super) struct AnnouncedClaim {
     pub(super) member: MemberId,
     /// What the member knows about the identity; `None` if it announces nothing, like a legacy replica.
     pub(super) claim: Option<SetClaim>,
@@ -167,33 +167,33 @@ impl Agreement {
 
     /// Handles the announcement of a member, or of a replica that invites to its configuration. Returns a claim
     /// that has to be stored.
-    pub(super) fn hear(&mut self, word: &Word, promised: Ballot) -> Option<SetClaim> {
-        match self.members.get_mut(&word.member) {
-            Some(claim) => *claim = word.claim,
-            None if matches!(word.kind, Kind::Invitation) => {}
+    pub(super) fn hear(&mut self, announced: &AnnouncedClaim, promised: Ballot) -> Option<SetClaim> {
+        match self.members.get_mut(&announced.member) {
+            Some(claim) => *claim = announced.claim,
+            None if matches!(announced.kind, Kind::Invitation) => {}
             None => return None,
         }
-        if word.claim.is_none() && self.is_member(word.member) {
-            self.legacy.insert(word.member);
+        if announced.claim.is_none() && self.is_member(announced.member) {
+            self.legacy.insert(announced.member);
         } else {
-            self.legacy.remove(&word.member);
+            self.legacy.remove(&announced.member);
         }
         self.count_adopters();
         if let Some(round) = &mut self.round {
             // A member that has accepted under a ballot has promised that ballot too.
-            let accepted = word.claim.and_then(|claim| claim.proposal);
+            let accepted = announced.claim.and_then(|claim| claim.proposal);
             let accepted = accepted.is_some_and(|theirs| theirs.accepted && theirs.ballot == round.ballot);
-            let counts = match word.kind {
-                Kind::Answer(promise) => promise >= round.ballot || word.claim.is_none() || accepted,
+            let counts = match announced.kind {
+                Kind::Answer(promise) => promise >= round.ballot || announced.claim.is_none() || accepted,
                 Kind::Query | Kind::Invitation => accepted,
             };
             if counts {
-                round.answers.insert(word.member, word.claim);
+                round.answers.insert(announced.member, announced.claim);
             }
         }
-        let claim = word.claim.filter(|_| self.claim.settled.is_none())?;
+        let claim = announced.claim.filter(|_| self.claim.settled.is_none())?;
         if let Some(set) = claim.settled
-            && self.believes(word.member, set, promised)
+            && self.believes(announced.member, set, promised)
         {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
@@ -201,11 +201,11 @@ impl Agreement {
         let settled = claim.settled.map(|set| SetProposal { ballot: Ballot::EMPTY, set, accepted: false });
         let proposal = claim.proposal.or(settled)?;
         let known = self.claim.proposal;
-        let is_proposer = proposal.accepted && proposal.ballot.member == word.member;
+        let is_proposer = proposal.accepted && proposal.ballot.member == announced.member;
         let is_new = known.is_none_or(|known| {
             proposal.ballot > known.ballot || proposal.ballot == known.ballot && !known.accepted
         });
-        if matches!(word.kind, Kind::Query) && is_proposer && is_new && proposal.ballot == promised {
+        if matches!(announced.kind, Kind::Query) && is_proposer && is_new && proposal.ballot == promised {
             return Some(SetClaim { proposal: Some(proposal), ..self.claim });
         }
         let heard_of = SetProposal { accepted: false, ..proposal };

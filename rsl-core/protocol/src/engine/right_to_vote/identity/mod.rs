@@ -5,7 +5,7 @@
 //! attaches this replica's announcement to every message that can carry one, and performs each `Step`.
 
 mod agreement;
-mod strangers;
+mod sender_filter;
 
 #[cfg(test)]
 mod tests;
@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use agreement::{Agreement, Kind, Word};
-pub use strangers::{Caller, IdentityAlert};
-use strangers::{Expected, Strangers};
+use agreement::{Agreement, AnnouncedClaim, Kind};
+pub use sender_filter::{Caller, IdentityAlert};
+use sender_filter::{Expected, SenderFilter};
 
 use crate::engine::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, SetClaim, SetId};
-use crate::wire::{Announcement, ListHash, Message, Refusal, Standing, Statement, Supplement};
+use crate::wire::{Announcement, ListHash, Message, Refusal, Statement, Supplement, VotingStatus};
 
 /// The pause after a claim could not be stored.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub struct SetIdentity {
     announcement: Announcement,
     member: MemberId,
     agreement: Agreement,
-    strangers: Strangers,
+    sender_filter: SenderFilter,
     /// The number of the current configuration.
     configuration: u32,
     /// The ports on which the other members listen for packets.
@@ -97,7 +97,7 @@ impl SetIdentity {
             announcement,
             member,
             agreement: Agreement::new(member, announcement.claim, seed),
-            strangers: Strangers::default(),
+            sender_filter: SenderFilter::default(),
             configuration: 0,
             ports: BTreeMap::new(),
             addresses: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl SetIdentity {
     /// Replaces the default limits.
     #[must_use]
     pub const fn with_limits(mut self, limits: Limits) -> SetIdentity {
-        self.strangers.limits = limits;
+        self.sender_filter.limits = limits;
         self
     }
 
@@ -134,9 +134,9 @@ impl SetIdentity {
         self.agreement.is_awaited()
     }
 
-    /// Announces `standing` from now on.
-    pub const fn set_standing(&mut self, standing: Standing) {
-        self.announcement.standing = Some(standing);
+    /// Announces `voting_status` from now on.
+    pub const fn set_voting_status(&mut self, voting_status: VotingStatus) {
+        self.announcement.voting_status = Some(voting_status);
     }
 
     /// Announces `statement` from now on.
@@ -170,13 +170,14 @@ impl SetIdentity {
     /// If the directory is adrift: a replica whose set identity it has heard and has not adopted, and that identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
-        self.strangers.with_identity().filter(|_| self.is_adrift())
+        self.sender_filter.with_identity().filter(|_| self.is_adrift())
     }
 
     /// Whether the set has no identity yet: every member has been heard, and no replica has announced one.
     #[must_use]
     pub fn is_set_nameless(&self) -> bool {
-        self.strangers.with_identity().is_none() && self.features().all(|(_, features)| features.is_some())
+        self.sender_filter.with_identity().is_none()
+            && self.features().all(|(_, features)| features.is_some())
     }
 
     /// Whether a directory that is adrift has to [adopt](Self::adopt) the set identity of this message's sender. It has
@@ -188,7 +189,7 @@ impl SetIdentity {
         let lists_me = sender.lists(self.member);
         // A sender that is in doubt does not count. It may be the first member that was restored, while the others
         // continue with the old history.
-        let is_sound = sender.settled.is_some() && sender.standing != Some(Standing::InDoubt);
+        let is_sound = sender.settled.is_some() && sender.voting_status != Some(VotingStatus::InDoubt);
         match message {
             Message::StatusResponse(_)
                 if from.direction == Direction::Outbound && self.is_peer(sender.member) =>
@@ -219,7 +220,7 @@ impl SetIdentity {
     /// members, because another set may still list this member's id and address. So an inviter outside the list counts
     /// only when the listed members have had time to answer, and none of them lists this member in another set.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
-        let listed = || self.ports.keys().map(|member| self.strangers.member(*member));
+        let listed = || self.ports.keys().map(|member| self.sender_filter.member(*member));
         let objects = |known: &Caller| {
             known.settled.is_some() && known.settled != inviter.settled && known.lists(self.member)
         };
@@ -234,10 +235,11 @@ impl SetIdentity {
     fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
         let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
         let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
-        let answers = asked.map(|member| self.strangers.member(*member)).filter(|known| *known != Some(None));
+        let answers =
+            asked.map(|member| self.sender_filter.member(*member)).filter(|known| *known != Some(None));
         let names_it = |known: &&Caller| {
             known.settled == set
-                && self.strangers.has_reached(known.member, known.incarnation)
+                && self.sender_filter.has_reached(known.member, known.incarnation)
                 && !known.contradicts(self.list())
         };
         2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
@@ -252,16 +254,16 @@ impl SetIdentity {
             known.settled == Some(set)
                 && known.lists(self.member)
                 && !known.contradicts(self.list())
-                && self.strangers.has_reached(known.member, known.incarnation)
+                && self.sender_filter.has_reached(known.member, known.incarnation)
         };
-        let naming = voters.clone().filter_map(|member| self.strangers.member(*member)?).filter(names_it);
+        let naming = voters.clone().filter_map(|member| self.sender_filter.member(*member)?).filter(names_it);
         2 * naming.count() > voters.count() + 1
     }
 
     /// What the listed members have stated, for a directory that might found a set with them [V7-54].
     #[must_use]
     pub fn founding(&self) -> Founding {
-        let stated = self.ports.keys().filter_map(|member| self.strangers.member(*member)?);
+        let stated = self.ports.keys().filter_map(|member| self.sender_filter.member(*member)?);
         // Members of another set do not count, because a restored set is founded while members of the old set still
         // run.
         let stated = stated.filter(|known| self.is_known(known.member));
@@ -282,7 +284,7 @@ impl SetIdentity {
     pub fn has_met_history(&self) -> bool {
         self.ports
             .keys()
-            .filter_map(|member| self.strangers.member(*member)?)
+            .filter_map(|member| self.sender_filter.member(*member)?)
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
@@ -292,7 +294,7 @@ impl SetIdentity {
     pub fn founders_met(&self) -> (u64, u64) {
         let (mut heard, mut stated) = (0, 0);
         for (index, member) in self.ports.keys().enumerate() {
-            let Some(known) = self.strangers.member(*member) else { continue };
+            let Some(known) = self.sender_filter.member(*member) else { continue };
             let place = u32::try_from(index + usize::from(self.member < *member)).ok();
             heard |= place.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0);
             let supplement =
@@ -308,7 +310,8 @@ impl SetIdentity {
     /// member of this set.
     #[must_use]
     pub fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
-        let known = self.strangers.member(member).flatten().filter(|known| known.settled == self.settled());
+        let known =
+            self.sender_filter.member(member).flatten().filter(|known| known.settled == self.settled());
         if member == self.member {
             Some(self.announcement.directory)
         } else {
@@ -329,23 +332,23 @@ impl SetIdentity {
     /// What the process that sent a message as `member` has stated about itself. `None` if it announces nothing.
     #[must_use]
     pub fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
-        self.strangers.caller(from, member)
+        self.sender_filter.caller(from, member)
     }
 
     /// Whether a status message has arrived on the connection of this message, so that its sender has been checked.
     #[must_use]
     pub fn has_checked(&self, from: &Origin) -> bool {
-        self.strangers.has_heard(from.connection)
+        self.sender_filter.has_heard(from.connection)
     }
 
     /// Forgets what was stated on a connection. The driver calls this for each connection, after its last message.
     pub fn forget_connection(&mut self, connection: ConnectionId) {
-        self.strangers.forget(connection);
+        self.sender_filter.forget(connection);
     }
 
     /// The connections for which a statement is remembered.
     pub fn connections(&self) -> impl Iterator<Item = ConnectionId> {
-        self.strangers.connections()
+        self.sender_filter.connections()
     }
 
     /// Makes the directory belong to `set`. The caller stores that before the first log record.
@@ -368,7 +371,7 @@ impl SetIdentity {
         self.ports = others.clone().map(|node| (node.id, node.rsl_port)).collect();
         self.addresses = others.clone().map(|node| (node.id, node.ip)).collect();
         self.agreement.enter(others);
-        self.strangers.enter(self.ports.keys().copied().collect());
+        self.sender_filter.enter(self.ports.keys().copied().collect());
     }
 
     /// The member listens on another port than the configuration says, because its host name resolves to that
@@ -436,13 +439,13 @@ impl SetIdentity {
         let address = self.addresses.get(&named).zip(self.ports.get(&named));
         let address = address.map(|(ip, port)| SocketAddrV4::new(*ip, *port));
         if Announcement::fits(message) {
-            self.strangers.hear(from, member, announcement, address);
+            self.sender_filter.hear(from, member, announcement, address);
         }
         // In another configuration the member may listen elsewhere.
         let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
         let address = address.filter(|_| stated.unwrap_or(number) == self.configuration);
         if member != self.member {
-            self.strangers.check(now, from, member, Expected { set: own, list: self.list(), address })?;
+            self.sender_filter.check(now, from, member, Expected { set: own, list: self.list(), address })?;
         }
         let is_member = || self.is_at_its_address(from, member, announcement);
         let kind = match message {
@@ -463,7 +466,7 @@ impl SetIdentity {
             // The owner of an old promise may be a member of another set by now.
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
-            let heard = self.agreement.hear(&Word { member, claim, kind }, promised);
+            let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
             // A directory that is adrift does not remember an identity that it does not believe, because a later
             // primary would propose that identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
@@ -481,7 +484,7 @@ impl SetIdentity {
         let has_its_port = process.is_none_or(|(_, port)| self.ports.get(&member) == Some(&port));
         from.direction == Direction::Outbound
             || (self.addresses.get(&member) == Some(from.address.ip()) && has_its_port)
-            || process.is_some_and(|(incarnation, _)| self.strangers.has_reached(member, incarnation))
+            || process.is_some_and(|(incarnation, _)| self.sender_filter.has_reached(member, incarnation))
     }
 
     /// Whether all other members of the configuration have announced this feature.
@@ -494,7 +497,7 @@ impl SetIdentity {
     /// that has not been heard.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
         let features = |known: Option<&Caller>| known.map_or(0, |known| known.features);
-        self.ports.keys().map(move |member| (*member, self.strangers.member(*member).map(features)))
+        self.ports.keys().map(move |member| (*member, self.sender_filter.member(*member).map(features)))
     }
 
     /// Whether a primary may begin to have several votes in flight: all other members are connected, and have announced that
@@ -508,14 +511,14 @@ impl SetIdentity {
     /// used.
     #[must_use]
     pub fn is_known(&self, member: MemberId) -> bool {
-        self.strangers.is_known(member, self.settled())
+        self.sender_filter.is_known(member, self.settled())
     }
 
     /// Whether `member` has announced the same set identity as this replica. Only such a member is a source for a state
     /// on disk.
     #[must_use]
     pub fn is_of_this_set(&self, member: MemberId) -> bool {
-        self.strangers.member(member).flatten().is_some_and(|known| known.settled == self.settled())
+        self.sender_filter.member(member).flatten().is_some_and(|known| known.settled == self.settled())
     }
 
     /// The latest time for the next call of [`step`](Self::step), even without a message.
@@ -555,6 +558,6 @@ impl SetIdentity {
 
     /// The alerts for the operator. Each one appears at most once a minute.
     pub fn take_alerts(&mut self) -> Vec<IdentityAlert> {
-        self.strangers.take_alerts()
+        self.sender_filter.take_alerts()
     }
 }

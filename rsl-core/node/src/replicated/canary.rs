@@ -7,7 +7,7 @@ use rsl_core_protocol::wire::Checksum;
 use super::Application;
 use super::proof::caught;
 
-/// A witness that saves fewer bytes stays, because it costs little and also notices data that is shared only later.
+/// A canary that saves fewer bytes stays, because it costs little and also notices data that is shared only later.
 const MIN_COSTLY_LEN: usize = 1 << 20;
 
 /// The length and the checksum of what an object saves.
@@ -49,7 +49,7 @@ impl Contents {
 }
 
 /// The first object of a process, which never gets a checkpoint or a command. If it changes anyway, the objects share their state.
-pub(super) struct Witness<A> {
+pub(super) struct Canary<A> {
     empty: Contents,
     stage: Stage<A>,
 }
@@ -62,10 +62,10 @@ enum Stage<A> {
     Ended,
 }
 
-impl<A: Application> Witness<A> {
+impl<A: Application> Canary<A> {
     /// Call it before a second object is made.
-    pub(super) fn new(first: &A) -> Witness<A> {
-        Witness { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
+    pub(super) fn new(first: &A) -> Canary<A> {
+        Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
     /// Looks at a new object before it is loaded. Only if new objects are alike can they replace the first one.

@@ -19,7 +19,7 @@ use crate::storage::{Disk, DiskFile, OpenMode, read_execution};
 use crate::types::Decree;
 
 #[derive(Default)]
-pub(crate) struct Breadcrumb {
+pub(crate) struct ExecutionRecord {
     /// The last decree that the application has applied, and the one in the file.
     applied: AtomicU64,
     written: AtomicU64,
@@ -40,13 +40,13 @@ struct NoteFile {
     is_tracing: bool,
 }
 
-impl fmt::Debug for Breadcrumb {
+impl fmt::Debug for ExecutionRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Breadcrumb").field("applied", &self.applied).finish_non_exhaustive()
+        f.debug_struct("ExecutionRecord").field("applied", &self.applied).finish_non_exhaustive()
     }
 }
 
-impl Breadcrumb {
+impl ExecutionRecord {
     /// Reads what the last run has left.
     pub(crate) fn open(&self, disk: &Arc<dyn Disk>, directory: &Path) {
         let note = read_execution(&**disk, directory).unwrap_or_default();

@@ -34,7 +34,7 @@ impl Entry {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Trail {
+pub(crate) struct CommandChecksums {
     /// In ascending order. The first entry only marks the beginning.
     entries: VecDeque<Entry>,
     /// The last decree whose commands have all been added.
@@ -42,7 +42,7 @@ pub(crate) struct Trail {
     limits: Limits,
 }
 
-impl Trail {
+impl CommandChecksums {
     pub(crate) const fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
@@ -107,23 +107,23 @@ mod tests {
     use super::*;
 
     /// A member that has applied 100 commands in each of the decrees after `first` up to 2,000, and answers otherwise from `wrong` on.
-    fn trail(first: u64, wrong: Option<Position>) -> Trail {
-        let mut trail = Trail::default();
-        trail.restart(Decree(first));
+    fn checksums(first: u64, wrong: Option<Position>) -> CommandChecksums {
+        let mut checksums = CommandChecksums::default();
+        checksums.restart(Decree(first));
         for decree in (first + 1..=2000).map(Decree) {
             for at in (0..100).map(|index| Position { decree, index }) {
-                trail.add(at, at.index + u32::from(wrong.is_some_and(|wrong| at >= wrong)));
+                checksums.add(at, at.index + u32::from(wrong.is_some_and(|wrong| at >= wrong)));
             }
-            trail.reach(decree);
+            checksums.reach(decree);
         }
-        trail
+        checksums
     }
 
     /// [V7-49]
     #[test]
     fn a_difference_before_the_kept_commands_gets_no_position() {
         let wrong = Position { decree: Decree(1990), index: 5 };
-        let (mut sound, odd) = (trail(0, None), trail(0, Some(wrong)));
+        let (mut sound, odd) = (checksums(0, None), checksums(0, Some(wrong)));
         let whole = odd.sample(span_of((wrong.decree, Decree(2000))));
         assert!(sound.narrow(&whole).is_some());
         sound.limits.answer_checksums = 500;
@@ -134,10 +134,10 @@ mod tests {
     /// [V7-49]
     #[test]
     fn three_exchanges_find_the_first_command_that_differs() {
-        let sound = trail(0, None);
+        let sound = checksums(0, None);
         for (decree, index) in [(8, 0), (8, 1), (977, 63), (2000, 99)] {
             let wrong = Position { decree: Decree(decree), index };
-            let (odd, mut span) = (trail(7, Some(wrong)), span_of((Decree(8), Decree(2000))));
+            let (odd, mut span) = (checksums(7, Some(wrong)), span_of((Decree(8), Decree(2000))));
             for (sender, receiver) in [(&sound, &odd), (&odd, &sound), (&sound, &odd)] {
                 let sample = sender.sample(span);
                 assert!(sample.len() <= SAMPLE_PARTS + 2);
@@ -146,6 +146,6 @@ mod tests {
             assert_eq!([sound.only(span), odd.only(span)], [Some(wrong); 2]);
             assert_eq!(odd.sample(span_of((Decree(7), Decree(9)))), []);
         }
-        assert_eq!(sound.narrow(&trail(7, None).sample(span_of((Decree(8), Decree(2000))))), None);
+        assert_eq!(sound.narrow(&checksums(7, None).sample(span_of((Decree(8), Decree(2000))))), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Admission of requests: a short lock between the application's threads and the loop.
+//! The request queue: a short lock between the application's threads and the loop.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,7 +42,7 @@ pub enum Grouping {
 /// Invariant: `waiting` contains only accepted requests, and whoever removes one passes it to the engine or to the
 /// execution thread. Therefore each accepted request ends in one execution or one abort [PROTO-100].
 #[derive(Debug)]
-pub struct Admission {
+pub struct RequestQueue {
     state: Mutex<State>,
     /// A copy of `State::open` for getters without the lock.
     is_open: AtomicBool,
@@ -122,11 +122,11 @@ impl State {
     }
 }
 
-impl Admission {
-    /// A closed admission that queues up to `queue_limit` bytes.
+impl RequestQueue {
+    /// A closed queue that holds up to `queue_limit` bytes.
     #[must_use]
-    pub fn new(queue_limit: u64, max_vote_len: u64) -> Admission {
-        Admission {
+    pub fn new(queue_limit: u64, max_vote_len: u64) -> RequestQueue {
+        RequestQueue {
             state: Mutex::new(State { limit: max_vote_len, ..State::default() }),
             is_open: AtomicBool::new(false),
             is_due: AtomicBool::new(false),
@@ -139,8 +139,8 @@ impl Admission {
 
     /// Adds a stopwatch that records when requests arrive.
     #[must_use]
-    pub fn timed_by(self, stopwatch: impl Stopwatch + 'static) -> Admission {
-        Admission { stopwatch: Some(Box::new(stopwatch)), ..self }
+    pub fn timed_by(self, stopwatch: impl Stopwatch + 'static) -> RequestQueue {
+        RequestQueue { stopwatch: Some(Box::new(stopwatch)), ..self }
     }
 
     /// What a request of `len` bytes counts against the limit.
@@ -341,7 +341,7 @@ impl Admission {
         self.is_open.store(false, Ordering::Release);
     }
 
-    /// Whether the admission is open. It opens when a promotion is queued, so the application may not have been notified yet.
+    /// Whether the request queue is open. It opens when a promotion is queued, so the application may not have been notified yet.
     pub fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
@@ -389,8 +389,8 @@ mod tests {
 
     const LIMIT: u64 = 10_000;
 
-    fn admission() -> Admission {
-        Admission::new(LIMIT, 4096)
+    fn queue() -> RequestQueue {
+        RequestQueue::new(LIMIT, 4096)
     }
 
     /// The waiting commands: requests with their grouping, and configuration changes.
@@ -406,27 +406,27 @@ mod tests {
         commands.into_iter().flat_map(describe).collect()
     }
 
-    fn submit(admission: &Admission, payload: &'static [u8], grouping: Grouping) -> Result<(), Refused> {
-        admission.submit(Bytes::from_static(payload), Cookie(7), grouping)
+    fn submit(queue: &RequestQueue, payload: &'static [u8], grouping: Grouping) -> Result<(), Refused> {
+        queue.submit(Bytes::from_static(payload), Cookie(7), grouping)
     }
 
     /// The results while not primary, primary, draining, demoted, and shut down [API-108] [API-80] [PROTO-97].
     #[test]
     fn each_state_has_its_answer() {
-        let admission = admission();
-        let batched = || submit(&admission, b"x", Grouping::Batched);
+        let queue = queue();
+        let batched = || submit(&queue, b"x", Grouping::Batched);
         assert_eq!(batched(), Err(Refused::NotPrimary));
-        admission.open();
+        queue.open();
         assert_eq!(batched(), Ok(()));
-        // The last decree closes the admission [API-74] [PROTO-99].
-        assert_eq!(submit(&admission, b"last", Grouping::LastDecree), Ok(()));
+        // The last decree closes the request queue [API-74] [PROTO-99].
+        assert_eq!(submit(&queue, b"last", Grouping::LastDecree), Ok(()));
         assert_eq!(batched(), Err(Refused::ShuttingDown));
-        assert!(admission.is_draining());
-        assert_eq!(waiting(admission.take().commands), [(7, false, false), (7, true, true)]);
-        admission.close();
+        assert!(queue.is_draining());
+        assert_eq!(waiting(queue.take().commands), [(7, false, false), (7, true, true)]);
+        queue.close();
         assert_eq!(batched(), Err(Refused::NotPrimary));
 
-        let other = Admission::new(LIMIT, 4096);
+        let other = RequestQueue::new(LIMIT, 4096);
         other.open();
         other.shut_down();
         assert_eq!(submit(&other, b"x", Grouping::Batched), Err(Refused::ShuttingDown));
@@ -437,64 +437,64 @@ mod tests {
     /// Closing returns what was accepted but not taken. After the end, nothing can be opened again [API-105].
     #[test]
     fn closing_returns_what_nobody_took() {
-        let admission = admission();
-        admission.open();
-        assert_eq!(submit(&admission, b"x", Grouping::Batched), Ok(()));
-        assert_eq!(admission.close().len(), 1);
-        assert!(!admission.is_open() && admission.take().commands.is_empty());
-        admission.shut_down();
-        admission.open();
-        assert!(!admission.is_open());
+        let queue = queue();
+        queue.open();
+        assert_eq!(submit(&queue, b"x", Grouping::Batched), Ok(()));
+        assert_eq!(queue.close().len(), 1);
+        assert!(!queue.is_open() && queue.take().commands.is_empty());
+        queue.shut_down();
+        queue.open();
+        assert!(!queue.is_open());
     }
 
     /// A configuration change keeps its place among the requests [PROTO-101] [API-90] [API-67].
     #[test]
     fn a_change_keeps_its_place() {
-        let admission = admission();
-        let change = |cookie| admission.change(Arc::default(), ProtocolVersion::V6, Cookie(cookie));
+        let queue = queue();
+        let change = |cookie| queue.change(Arc::default(), ProtocolVersion::V6, Cookie(cookie));
         assert_eq!(change(1), Err(Refused::NotPrimary));
-        admission.open();
-        assert_eq!(submit(&admission, b"x", Grouping::Batched), Ok(()));
+        queue.open();
+        assert_eq!(submit(&queue, b"x", Grouping::Batched), Ok(()));
         assert_eq!(change(1), Ok(()));
-        assert_eq!(submit(&admission, b"y", Grouping::Batched), Ok(()));
-        assert!(admission.relinquish());
-        assert_eq!(submit(&admission, b"z", Grouping::LastDecree), Ok(()));
+        assert_eq!(submit(&queue, b"y", Grouping::Batched), Ok(()));
+        assert!(queue.relinquish());
+        assert_eq!(submit(&queue, b"z", Grouping::LastDecree), Ok(()));
         assert_eq!(change(2), Err(Refused::ShuttingDown));
         let order =
             [(7, false, false), (1, true, false), (7, false, false), (0, false, false), (7, true, true)];
-        assert_eq!(waiting(admission.take().commands), order);
-        assert!(admission.take().commands.is_empty());
-        admission.close();
-        assert!(!admission.relinquish());
+        assert_eq!(waiting(queue.take().commands), order);
+        assert!(queue.take().commands.is_empty());
+        queue.close();
+        assert!(!queue.relinquish());
     }
 
     /// Empty requests, and requests whose vote would not fit a promise [HARD-3] [HARD-555] [HARD-558] [HARD-560].
     #[test]
     fn unusable_requests_are_refused() {
-        let admission = admission();
-        let of = |len: usize| admission.submit(Bytes::from(vec![1; len]), Cookie::NONE, Grouping::Batched);
+        let queue = queue();
+        let of = |len: usize| queue.submit(Bytes::from(vec![1; len]), Cookie::NONE, Grouping::Batched);
         // The parameter is checked first in every state.
         assert_eq!(of(0), Err(Refused::InvalidParameter));
-        admission.open();
+        queue.open();
         let room = usize::try_from(4096 - ENVELOPE).unwrap();
         assert_eq!(of(0), Err(Refused::InvalidParameter));
         assert_eq!(of(room + 1), Err(Refused::InvalidParameter));
         assert_eq!(of(room), Ok(()));
-        admission.set_cookie_len(1);
+        queue.set_cookie_len(1);
         assert_eq!(of(room), Err(Refused::InvalidParameter));
-        assert_eq!(admission.admits(room as u64), Err(Refused::InvalidParameter));
-        assert_eq!(admission.admits(room as u64 - 1), Ok(()));
-        assert_eq!(admission.max_cookie_len(), room as u64 - 1);
+        assert_eq!(queue.admits(room as u64), Err(Refused::InvalidParameter));
+        assert_eq!(queue.admits(room as u64 - 1), Ok(()));
+        assert_eq!(queue.max_cookie_len(), room as u64 - 1);
     }
 
     /// A member set travels in a vote, so it has the limit of a request [HARD-558].
     #[test]
     fn a_change_above_the_message_limit_is_refused() {
-        let admission = admission();
-        admission.open();
+        let queue = queue();
+        queue.open();
         let change = |len| {
             let members = MemberSet { cookie: vec![0; len].into(), ..MemberSet::default() };
-            admission.change(Arc::new(members), ProtocolVersion::V6, Cookie(1))
+            queue.change(Arc::new(members), ProtocolVersion::V6, Cookie(1))
         };
         assert_eq!(change(3000), Ok(()));
         assert_eq!(change(4096), Err(Refused::InvalidParameter));
@@ -504,20 +504,20 @@ mod tests {
     /// [HARD-315].
     #[test]
     fn a_full_queue_pushes_back() {
-        let admission = admission();
-        admission.open();
-        let of = |len: usize| admission.submit(Bytes::from(vec![1; len]), Cookie::NONE, Grouping::Batched);
+        let queue = queue();
+        queue.open();
+        let of = |len: usize| queue.submit(Bytes::from(vec![1; len]), Cookie::NONE, Grouping::Batched);
         let mut accepted = 0;
         while of(900) == Ok(()) {
             accepted += 1;
         }
         assert_eq!(of(900), Err(Refused::QueueFull));
         assert_eq!(accepted, LIMIT / (900 + OVERHEAD));
-        admission.release(1, 900);
+        queue.release(1, 900);
         assert_eq!(of(900), Ok(()));
         assert_eq!(of(900), Err(Refused::QueueFull));
-        admission.close();
-        admission.open();
+        queue.close();
+        queue.open();
         assert_eq!(of(900), Ok(()));
     }
 }

@@ -1,4 +1,4 @@
-//! Model tests of the admission with loom: every interleaving of its lock and atomics for a few threads.
+//! Model tests of the request queue with loom: every interleaving of its lock and atomics for a few threads.
 //!
 //! `cargo xtask sanitize` runs these tests with `--cfg rsl_loom`.
 
@@ -23,12 +23,12 @@ impl<T> Mutex<T> {
 /// A limit that allows three requests.
 const LIMIT: u64 = 3 * (1 + OVERHEAD);
 
-fn admission() -> Arc<Admission> {
-    Arc::new(Admission::new(LIMIT, 4096))
+fn queue() -> Arc<RequestQueue> {
+    Arc::new(RequestQueue::new(LIMIT, 4096))
 }
 
-fn submit(admission: &Admission, cookie: u64, grouping: Grouping) -> Result<(), Refused> {
-    admission.submit(Bytes::from_static(b"x"), Cookie(cookie), grouping)
+fn submit(queue: &RequestQueue, cookie: u64, grouping: Grouping) -> Result<(), Refused> {
+    queue.submit(Bytes::from_static(b"x"), Cookie(cookie), grouping)
 }
 
 /// The cookies of requests and changes, in order.
@@ -42,14 +42,10 @@ fn cookies(commands: Vec<Command>) -> Vec<u64> {
 }
 
 /// A thread that submits these requests in order and returns the accepted ones.
-fn submitter(admission: &Arc<Admission>, requests: &'static [u64]) -> thread::JoinHandle<Vec<u64>> {
-    let admission = Arc::clone(admission);
+fn submitter(queue: &Arc<RequestQueue>, requests: &'static [u64]) -> thread::JoinHandle<Vec<u64>> {
+    let queue = Arc::clone(queue);
     thread::spawn(move || {
-        requests
-            .iter()
-            .copied()
-            .filter(|&cookie| submit(&admission, cookie, Grouping::Batched).is_ok())
-            .collect()
+        requests.iter().copied().filter(|&cookie| submit(&queue, cookie, Grouping::Batched).is_ok()).collect()
     })
 }
 
@@ -58,14 +54,14 @@ fn submitter(admission: &Arc<Admission>, requests: &'static [u64]) -> thread::Jo
 #[test]
 fn what_is_accepted_comes_out_once() {
     loom::model(|| {
-        let admission = admission();
-        admission.open();
-        let threads = [submitter(&admission, &[1, 2]), submitter(&admission, &[11])];
-        let mut out = cookies(admission.take().commands);
-        out.extend(cookies(admission.close()));
-        admission.open();
+        let queue = queue();
+        queue.open();
+        let threads = [submitter(&queue, &[1, 2]), submitter(&queue, &[11])];
+        let mut out = cookies(queue.take().commands);
+        out.extend(cookies(queue.close()));
+        queue.open();
         let accepted = threads.map(|thread| thread.join().unwrap());
-        out.extend(cookies(admission.take().commands));
+        out.extend(cookies(queue.take().commands));
         for accepted in &accepted {
             let of_thread: Vec<u64> = out.iter().copied().filter(|c| accepted.contains(c)).collect();
             assert_eq!(&of_thread, accepted);
@@ -78,15 +74,15 @@ fn what_is_accepted_comes_out_once() {
 #[test]
 fn nothing_is_accepted_behind_the_end() {
     loom::model(|| {
-        let admission = admission();
-        admission.open();
-        let threads = [submitter(&admission, &[1]), submitter(&admission, &[11])];
-        let mut out = cookies(admission.shut_down());
+        let queue = queue();
+        queue.open();
+        let threads = [submitter(&queue, &[1]), submitter(&queue, &[11])];
+        let mut out = cookies(queue.shut_down());
         // All later requests are refused.
-        assert!(submit(&admission, 21, Grouping::Batched).is_err());
-        admission.open();
+        assert!(submit(&queue, 21, Grouping::Batched).is_err());
+        queue.open();
         let accepted: Vec<u64> = threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
-        assert!(admission.take().commands.is_empty());
+        assert!(queue.take().commands.is_empty());
         out.sort_unstable();
         let mut accepted = accepted;
         accepted.sort_unstable();
@@ -98,20 +94,20 @@ fn nothing_is_accepted_behind_the_end() {
 #[test]
 fn one_is_the_last() {
     loom::model(|| {
-        let admission = admission();
-        admission.open();
+        let queue = queue();
+        queue.open();
         let last = |cookie| {
-            let admission = Arc::clone(&admission);
-            thread::spawn(move || submit(&admission, cookie, Grouping::LastDecree).is_ok())
+            let queue = Arc::clone(&queue);
+            thread::spawn(move || submit(&queue, cookie, Grouping::LastDecree).is_ok())
         };
         let threads = [last(1), last(2)];
-        let batched = submit(&admission, 3, Grouping::Batched).is_ok();
+        let batched = submit(&queue, 3, Grouping::Batched).is_ok();
         let accepted = threads.map(|thread| thread.join().unwrap());
         assert_eq!(accepted.iter().filter(|&&ok| ok).count(), 1);
-        let out = cookies(admission.take().commands);
+        let out = cookies(queue.take().commands);
         assert_eq!(out.last(), Some(if accepted[0] { &1 } else { &2 }));
         assert_eq!(out.len(), 1 + usize::from(batched));
-        assert!(admission.is_draining());
+        assert!(queue.is_draining());
     });
 }
 
@@ -119,22 +115,22 @@ fn one_is_the_last() {
 #[test]
 fn the_bound_holds() {
     loom::model(|| {
-        let admission = admission();
-        admission.open();
-        let threads = [submitter(&admission, &[1, 2]), submitter(&admission, &[11, 12])];
+        let queue = queue();
+        queue.open();
+        let threads = [submitter(&queue, &[1, 2]), submitter(&queue, &[11, 12])];
         let mut executed = 0;
         for _ in 0..2 {
-            let taken = cookies(admission.take().commands);
-            assert!(admission.queued.load(Ordering::Relaxed) <= LIMIT);
-            taken.iter().for_each(|_| admission.release(1, 1));
+            let taken = cookies(queue.take().commands);
+            assert!(queue.queued.load(Ordering::Relaxed) <= LIMIT);
+            taken.iter().for_each(|_| queue.release(1, 1));
             executed += taken.len();
         }
         let accepted: usize = threads.into_iter().map(|thread| thread.join().unwrap().len()).sum();
-        let rest = cookies(admission.take().commands);
+        let rest = cookies(queue.take().commands);
         assert_eq!(accepted, executed + rest.len());
         assert!(accepted >= 3);
-        rest.iter().for_each(|_| admission.release(1, 1));
-        assert_eq!(admission.queued.load(Ordering::Relaxed), 0);
+        rest.iter().for_each(|_| queue.release(1, 1));
+        assert_eq!(queue.queued.load(Ordering::Relaxed), 0);
     });
 }
 
@@ -142,12 +138,12 @@ fn the_bound_holds() {
 #[test]
 fn no_request_is_slept_through() {
     loom::model(|| {
-        let admission = admission();
-        admission.open();
-        let thread = submitter(&admission, &[1, 2]);
-        let seen = admission.want(2);
+        let queue = queue();
+        queue.open();
+        let thread = submitter(&queue, &[1, 2]);
+        let seen = queue.want(2);
         assert_eq!(thread.join().unwrap(), [1, 2]);
-        assert!(seen >= 2 || admission.is_due());
+        assert!(seen >= 2 || queue.is_due());
     });
 }
 
@@ -155,21 +151,21 @@ fn no_request_is_slept_through() {
 #[test]
 fn a_change_keeps_its_place() {
     loom::model(|| {
-        let admission = admission();
-        admission.open();
-        let other = submitter(&admission, &[11]);
+        let queue = queue();
+        queue.open();
+        let other = submitter(&queue, &[11]);
         let changer = {
-            let admission = Arc::clone(&admission);
+            let queue = Arc::clone(&queue);
             thread::spawn(move || {
-                submit(&admission, 1, Grouping::Batched).unwrap();
-                admission.change(Arc::default(), ProtocolVersion::V6, Cookie(2)).unwrap();
-                submit(&admission, 3, Grouping::Batched).unwrap();
+                submit(&queue, 1, Grouping::Batched).unwrap();
+                queue.change(Arc::default(), ProtocolVersion::V6, Cookie(2)).unwrap();
+                submit(&queue, 3, Grouping::Batched).unwrap();
             })
         };
-        let mut out = cookies(admission.take().commands);
+        let mut out = cookies(queue.take().commands);
         changer.join().unwrap();
         assert_eq!(other.join().unwrap(), [11]);
-        out.extend(cookies(admission.take().commands));
+        out.extend(cookies(queue.take().commands));
         out.retain(|&cookie| cookie != 11);
         assert_eq!(out, [1, 2, 3]);
     });

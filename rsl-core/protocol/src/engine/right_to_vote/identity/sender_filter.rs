@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::engine::{ConnectionId, Direction, Limits, Origin};
 use crate::types::{DirectoryId, Instant, MemberId, SetId};
-use crate::wire::{Announcement, ListHash, Refusal, Standing, Supplement};
+use crate::wire::{Announcement, ListHash, Refusal, Supplement, VotingStatus};
 
 /// The shortest time between two alerts about the same replica.
 const ALERT_PAUSE: Duration = Duration::from_secs(60);
@@ -103,7 +103,7 @@ pub struct Caller {
     /// The identity of its directory.
     pub directory: DirectoryId,
     /// Whether its directory may vote, and the directory's generation. Early releases do not state this.
-    pub standing: Option<Standing>,
+    pub voting_status: Option<VotingStatus>,
     /// The part of the announcement that releases before 1.2.0 do not send.
     pub supplement: Option<Supplement>,
     pub(super) features: u64,
@@ -128,7 +128,7 @@ impl Caller {
             incarnation: word.incarnation,
             settled: word.claim.settled,
             directory: word.directory,
-            standing: word.standing,
+            voting_status: word.voting_status,
             supplement: word.supplement,
             features: word.features,
             port: word.rsl_port,
@@ -169,7 +169,7 @@ pub(super) struct Expected {
 
 /// The filter between the network and the engine.
 #[derive(Debug, Default)]
-pub(super) struct Strangers {
+pub(super) struct SenderFilter {
     pub(super) limits: Limits,
     /// The other members of the configuration.
     peers: BTreeSet<MemberId>,
@@ -189,7 +189,7 @@ pub(super) struct Strangers {
     alerted: BTreeMap<(MemberId, u8), Instant>,
 }
 
-impl Strangers {
+impl SenderFilter {
     /// Another configuration: forgets the replicas that are not members of it.
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));

@@ -14,8 +14,8 @@ use crate::replica::Refused;
 
 /// How long a write at the leader waits. A new leader needs a round of messages for either.
 const AT_LEADER: Duration = Duration::from_secs(3);
-/// The first and the longest pause between two looks.
-const LOOKS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+/// The first and the longest pause between two attempts.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 impl<A: Replicable> Replicated<A> {
     /// Counts the commands of a call against the limit of the queue. Every write begins with this, and keeps the result until it ends.
@@ -38,7 +38,7 @@ impl<A: Replicable> Replicated<A> {
                 kind,
                 time,
                 command,
-                shared.admission.longest_request(),
+                shared.request_queue.longest_request(),
                 !self.0.machine.core.has_versions(),
             )
             .map(Ok)
@@ -67,7 +67,7 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         until: Option<Instant>,
     ) -> Result<Bytes, WriteError> {
-        let (mut limit, mut pause) = (until, LOOKS.0);
+        let (mut limit, mut pause) = (until, RETRY_PAUSES.0);
         loop {
             let why = match self.try_request(kind, command)? {
                 Ok(request) => return Ok(request),
@@ -92,7 +92,7 @@ impl<A: Replicable> Replicated<A> {
                 });
             }
             before(limit.min(now + pause), pending::<()>()).await;
-            pause = LOOKS.1.min(2 * pause);
+            pause = RETRY_PAUSES.1.min(2 * pause);
         }
     }
 }

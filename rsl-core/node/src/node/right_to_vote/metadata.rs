@@ -1,6 +1,6 @@
-//! Marks: changes of the small files in which a member directory records its own state [HARD-395].
+//! Writes of metadata: the small files in which a member directory records its own state [HARD-395].
 //!
-//! The loop waits for no file. The log's writer writes a mark before the records of its turn, and messages wait until the mark is durable.
+//! The loop waits for no file. The log's writer writes metadata before the records of its turn, and messages wait until it is durable.
 
 use std::{io, mem};
 
@@ -12,7 +12,7 @@ use crate::types::Position;
 
 /// A change of one of the directory's small files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mark {
+pub enum MetadataWrite {
     /// Removes the mark of `rsl vouch`, which has been used and must not cover a later loss.
     ForgetVouch,
     /// The directory lacks its history up to this position. `None`: it lacks nothing.
@@ -29,19 +29,19 @@ pub enum Mark {
     Repairs(Repairs),
 }
 
-impl Mark {
-    /// Makes the mark durable. The replica has to stop if that fails.
+impl MetadataWrite {
+    /// Makes the change durable. The replica has to stop if that fails.
     pub(crate) fn write(self, files: &Files) -> io::Result<()> {
         let directory = files.directory();
         match self {
-            Mark::ForgetVouch if directory.is_vouched() => directory.forget_vouch(),
-            Mark::ForgetVouch => Ok(()),
-            Mark::ForgetHistory => directory.forget_history(),
-            Mark::Returning(mark) => directory.keep_return_mark(mark),
-            Mark::Relearned => directory.finish_relearning(),
-            Mark::Identity => files.write_identity(),
-            Mark::Repairs(repairs) => directory.write_repairs(&repairs),
-            Mark::Renew => {
+            MetadataWrite::ForgetVouch if directory.is_vouched() => directory.forget_vouch(),
+            MetadataWrite::ForgetVouch => Ok(()),
+            MetadataWrite::ForgetHistory => directory.forget_history(),
+            MetadataWrite::Returning(mark) => directory.keep_return_mark(mark),
+            MetadataWrite::Relearned => directory.finish_relearning(),
+            MetadataWrite::Identity => files.write_identity(),
+            MetadataWrite::Repairs(repairs) => directory.write_repairs(&repairs),
+            MetadataWrite::Renew => {
                 // A failure is ignored: nothing depends on these files, and the replica must run until it has saved its state.
                 if let Err(error) = directory.renew_marks().and_then(|()| files.write_identity()) {
                     tracing::debug!(%error, "the small files cannot be written again");
@@ -52,41 +52,41 @@ impl Mark {
     }
 }
 
-/// The marks that the directory has, and those that are not durable yet.
+/// The metadata that the directory has, and the writes that are not durable yet.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct DirectoryMetadata {
     return_mark: Option<Position>,
     pub(crate) is_vouched: bool,
     /// The mark of `rsl vouch` was used after the last check of the files began, so that check may still report it.
-    pub(crate) has_used_word: bool,
+    pub(crate) has_used_vouch: bool,
     has_relearned: bool,
-    /// The marks for the next batch, and the number of those that are not durable yet.
-    due: Vec<Mark>,
+    /// The writes for the next batch, and the number of those that are not durable yet.
+    due: Vec<MetadataWrite>,
     unwritten: usize,
     held: Vec<Action>,
     limits: Limits,
 }
 
-impl Marks {
-    pub(crate) fn new(recovered: &Recovered, limits: Limits) -> Marks {
+impl DirectoryMetadata {
+    pub(crate) fn new(recovered: &Recovered, limits: Limits) -> DirectoryMetadata {
         let return_mark = recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some());
-        Marks { return_mark, limits, ..Marks::default() }
+        DirectoryMetadata { return_mark, limits, ..DirectoryMetadata::default() }
     }
 
-    pub(crate) fn order(&mut self, mark: Mark) {
-        self.due.push(mark);
+    pub(crate) fn order(&mut self, write: MetadataWrite) {
+        self.due.push(write);
         self.unwritten += 1;
     }
 
-    pub(crate) const fn are_due(&self) -> bool {
+    pub(crate) const fn is_due(&self) -> bool {
         !self.due.is_empty()
     }
 
-    pub(crate) const fn are_unwritten(&self) -> bool {
+    pub(crate) const fn is_unwritten(&self) -> bool {
         self.unwritten > 0
     }
 
-    pub(crate) fn take_due(&mut self) -> Vec<Mark> {
+    pub(crate) fn take_due(&mut self) -> Vec<MetadataWrite> {
         mem::take(&mut self.due)
     }
 
@@ -94,10 +94,10 @@ impl Marks {
         self.unwritten -= count;
     }
 
-    /// Holds back the actions that have to wait for a mark. Once all marks are durable, puts the held actions first.
+    /// Holds back the actions that have to wait for metadata. Once all writes are durable, puts the held actions first.
     pub(crate) fn hold(&mut self, actions: &mut Vec<Action>) {
         if self.unwritten > 0 {
-            for action in actions.extract_if(.., |action| action.follows_marks()) {
+            for action in actions.extract_if(.., |action| action.waits_for_metadata()) {
                 let is_losable = matches!(action, Action::Send(..) | Action::Flush | Action::Observe(_));
                 let is_repeated = matches!((self.held.last(), &action), (Some(Action::Flush), Action::Flush));
                 if !is_repeated && (self.held.len() < self.limits.held_messages || !is_losable) {
@@ -109,19 +109,19 @@ impl Marks {
         }
     }
 
-    /// Orders the marks that record the engine's standing. They must be written before any learned record, and before the replica votes.
+    /// Orders the writes that record the engine's right to vote. They must end before any learned record, and before the replica votes.
     pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
         let has_ended = mark.is_none() && self.return_mark.is_some();
         if has_ended || (self.is_vouched && !must_relearn) {
-            self.order(Mark::ForgetVouch);
-            (self.is_vouched, self.has_used_word) = (false, true);
+            self.order(MetadataWrite::ForgetVouch);
+            (self.is_vouched, self.has_used_vouch) = (false, true);
         }
         if mark != self.return_mark {
-            self.order(Mark::Returning(mark));
+            self.order(MetadataWrite::Returning(mark));
             self.return_mark = mark;
         }
         if !self.has_relearned && !must_relearn {
-            self.order(Mark::Relearned);
+            self.order(MetadataWrite::Relearned);
             self.has_relearned = true;
         }
     }
