@@ -44,3 +44,5 @@ pub use shared::{
     CLOCK_TOLERANCE, CallbackLock, Checks, Cookie, Grouping, Inside, NodeState, Progress, Refused,
     RequestQueue, ServiceState, Stopwatch, Stored, samples_differ,
 };
+#[doc(hidden)] // The names in release 1.1.0.
+pub use {node::MetadataWrite as Mark, shared::RequestQueue as Admission};

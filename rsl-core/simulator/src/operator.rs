@@ -272,7 +272,7 @@ impl World<'_> {
         let token = self.requests;
         self.wake_soon(primary);
         let Some(Process { node, state, last_change, .. }) = self.process(primary) else { return Ok(()) };
-        let submitted = proposal.submit(state, last_change, Cookie(token), || Some(node.node.status()));
+        let submitted = proposal.submit(state, last_change, Cookie(token), || Some(node.status()));
         self.trace
             .note(self.now, &[29, token], || format!("node {} takes a change: {submitted:?}", primary.node));
         if submitted.is_ok() {

@@ -253,13 +253,9 @@ impl LegacyNode {
     }
 
     pub(super) fn unready(&self, now: Instant) -> Option<String> {
-        match self.core_state.role {
-            Role::Primary | Role::Secondary => {
-                readiness::lagging(&self.lag, &self.absences, &self.dispatcher.state.progress, now)
-            }
-            Role::Preparing => Some(Unready::Election.to_string()),
-            Role::Initializing => Some(Unready::CatchesUp.to_string()),
-            Role::Inactive => Some(Unready::Inactive.to_string()),
+        match Unready::of_role(self.core_state.role) {
+            Some(why) => Some(why.to_string()),
+            None => readiness::lagging(&self.lag, &self.absences, &self.dispatcher.state.progress, now),
         }
     }
 

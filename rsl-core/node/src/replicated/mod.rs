@@ -55,4 +55,6 @@ pub use rsl_core_protocol::types::CommandPosition as Position;
 pub(crate) use rules::saved_by;
 pub use rules::{Rules, load_head};
 pub use state::State;
+#[doc(hidden)] // The name in release 1.1.0.
+pub use submit::Submission as Admission;
 pub use submit::{Failure, NUMBERED_SLOTS, Next, Retries, Submission, Term, TooEarly};

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::earlier::{input_or_notice, split};
 use super::{
-    Effect, Engine, Event, Input, Notice, Options, Output, Parameters, ReadToken, Recovered, Restart, Role,
-    Settings, Status, Window,
+    Absence, Concern, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken,
+    Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
 };
 use crate::format::Progress;
-use crate::types::{Ballot, Decree, Instant, Position, ProtocolVersion};
-use crate::wire::{StatusResponse, Vote};
+use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
+use crate::wire::{Message, Reach, StatusResponse, Vote};
 
 /// One replica's consensus. The methods are those of [`Engine`]. A core that lacks a feature leaves its methods out.
 #[rustfmt::skip]
@@ -103,6 +103,23 @@ pub trait Consensus: Sized + Send {
     #[doc(hidden)] fn note_chosen(&mut self, _: Position) {}
     #[doc(hidden)] fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { None }
     #[doc(hidden)] fn take_progress(&mut self) -> Option<Progress> { None }
+
+    // No node calls these through the trait. They stay so that the programs of earlier releases compile.
+    #[doc(hidden)] fn has_identity(&self) -> bool { Self::HAS_IDENTITY }
+    #[doc(hidden)] fn concern(&self, _: &Event) -> Concern { Concern::Everything }
+    #[doc(hidden)] fn handle_reads(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) { self.handle(now, events, output) }
+    #[doc(hidden)] fn passed(&self) -> Decree { self.status().passed }
+    #[doc(hidden)] fn accepted(&self) -> Decree { self.status().accepted.decree }
+    #[doc(hidden)] fn is_election_planned(&self) -> bool { false }
+    #[doc(hidden)] fn has_founded(&self) -> bool { false }
+    #[doc(hidden)] fn is_fetching(&self) -> bool { false }
+    #[doc(hidden)] fn reached(&self) -> (Position, u32) { (self.status().accepted, self.status().configuration) }
+    #[doc(hidden)] fn reach(&self) -> Reach { Reach { committed: self.passed(), newest: self.accepted(), ballot: 0 } }
+    #[doc(hidden)] fn has_held(&self) -> Decree { Decree::ZERO }
+    #[doc(hidden)] fn waits_for(&self) -> Option<Wait> { None }
+    #[doc(hidden)] fn unready(&self, _: Instant) -> Option<Unready> { Unready::of_role(self.role()) }
+    #[doc(hidden)] fn absent_from(&self, _: &MemberSet, _: &[Probe]) -> Vec<(MemberId, Absence)> { Vec::new() }
+    #[doc(hidden)] fn introductions(&self) -> Option<Vec<(MemberId, Message)>> { Some(Vec::new()) }
 }
 
 /// Implements methods of the trait by the engine's own methods of the same name.
@@ -129,13 +146,29 @@ impl Consensus for Engine {
         Engine::start(settings, disk, options, seed, now)
     }
 
+    fn concern(&self, event: &Event) -> Concern {
+        Engine::concern(self, event)
+    }
+
+    fn unready(&self, now: Instant) -> Option<Unready> {
+        Engine::unready(self, now)
+    }
+
+    fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        Engine::absent_from(self, members, probes)
+    }
+
     forward! { &self:
         deadline -> Option<Instant>, version -> ProtocolVersion, status -> Status, role -> Role, is_primary -> bool,
         promised -> Ballot, is_pipelining -> bool, return_mark -> Option<Position>, must_relearn -> bool,
+        passed -> Decree, accepted -> Decree, is_election_planned -> bool, has_founded -> bool, is_fetching -> bool,
+        reached -> (Position, u32), reach -> Reach, has_held -> Decree, waits_for -> Option<Wait>,
+        introductions -> Option<Vec<(MemberId, Message)>>,
     }
 
     forward! { &mut self:
         handle(now: Instant, events: Vec<Event>, output: &mut Output),
+        handle_reads(now: Instant, events: Vec<Event>, output: &mut Output),
         notice(notice: Notice<'_>),
         step(now: Instant, inputs: Vec<Input>, output: &mut Output),
         turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),

@@ -40,6 +40,19 @@ pub enum Unready {
     NoConsent,
 }
 
+impl Unready {
+    /// The reason that follows from a role alone.
+    #[must_use]
+    pub const fn of_role(role: Role) -> Option<Unready> {
+        match role {
+            Role::Primary | Role::Secondary => None,
+            Role::Preparing => Some(Unready::Election),
+            Role::Initializing => Some(Unready::CatchesUp),
+            Role::Inactive => Some(Unready::Inactive),
+        }
+    }
+}
+
 impl fmt::Display for Unready {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

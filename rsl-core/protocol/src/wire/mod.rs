@@ -44,6 +44,8 @@ mod traits;
 mod vote;
 mod wish;
 
+#[doc(hidden)] // The name in release 1.1.0.
+pub use announcement::VotingStatus as Standing;
 pub use announcement::{Announcement, LaneAddress, VotingStatus};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{

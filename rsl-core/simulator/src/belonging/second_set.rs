@@ -69,7 +69,7 @@ impl World<'_> {
         let members = MemberSet::clone(&present.members);
         Change::new(state, (present.number, present.members), members, rsl_core_node::Check::Nothing)
             .is_ok_and(|change| {
-                change.submit(state, last_change, Cookie::NONE, || Some(node.node.status())).is_ok()
+                change.submit(state, last_change, Cookie::NONE, || Some(node.status())).is_ok()
             })
     }
 

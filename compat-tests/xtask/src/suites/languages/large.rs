@@ -31,7 +31,8 @@ const PADDING: u64 = 64 << 10;
 const INTERVAL: Duration = Duration::from_millis(20);
 /// The writes last until the followers together have saved this many checkpoints.
 const CHECKPOINTS: usize = 3;
-const IDLE_TIME: Duration = Duration::from_secs(5);
+/// The last writes cause one more digest, up to minutes later. So the cost of an idle member is the median of several periods.
+const IDLE_PERIODS: [Duration; 5] = [Duration::from_secs(2); 5];
 const PHASE_TIMEOUT: Duration = Duration::from_secs(900);
 const UNCHECKED: &str = "prove_checkpoints=off";
 
@@ -217,7 +218,9 @@ fn measure(mut set: Set<'_>) -> Result<String> {
     };
     let (saved, [at_leader, at_follower]) = set.under_load(|| set.watch_checkpoints())?;
     set.settle()?;
-    let idle = 100.0 * set.busiest(IDLE_TIME)?;
+    let mut shares = IDLE_PERIODS.into_iter().map(|time| set.busiest(time)).collect::<Result<Vec<_>>>()?;
+    shares.sort_by(f64::total_cmp);
+    let idle = 100.0 * shares[shares.len() / 2];
     let most = |name| {
         set.members.iter().try_fold(0.0, |most, member| set.over_state(member, name).map(|it| it.max(most)))
     };
