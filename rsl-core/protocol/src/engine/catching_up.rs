@@ -43,8 +43,11 @@ impl Engine {
             }
             Role::Initializing => {
                 self.learner.note_answer(&self.cx, learn, &response);
-                let is_ahead = self.window.is_ahead(&self.cx, &self.cx.newest_in(&header));
-                self.admission.note_position(&self.cx, header.member, is_ahead);
+                let newest = self.cx.newest_in(&header);
+                // A member that has stopped for a difference is inactive, and lets nobody fetch its log.
+                let is_ahead =
+                    response.state != Role::Inactive as u32 && self.window.is_ahead(&self.cx, &newest);
+                self.admission.note_position(&self.cx, header.member, is_ahead.then_some(newest));
                 self.decide_round();
             }
         }

@@ -13,7 +13,7 @@ mod progress;
 mod rule;
 mod wait;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::newcomers::Newcomers;
@@ -157,8 +157,8 @@ pub(in crate::engine) struct Admission {
     /// When the directory started as a sound one; `None` once the replica participates. Until then, no member has
     /// confirmed that the directory is not an old copy.
     unconfirmed_since: Option<Instant>,
-    /// The non-voting members whose last answer, while this directory is unconfirmed, showed that they are ahead.
-    ahead: BTreeSet<MemberId>,
+    /// The newest vote of each non-voting member whose last answer, while this directory is unconfirmed, was ahead.
+    ahead: BTreeMap<MemberId, Newest>,
 }
 
 impl Admission {
@@ -166,7 +166,7 @@ impl Admission {
         let loss = Loss::recover(disk, run, now);
         Admission {
             unconfirmed_since: (loss.is_none() && disk.relearn.is_none()).then_some(now),
-            ahead: BTreeSet::new(),
+            ahead: BTreeMap::new(),
             relearn: disk.relearn,
             loss,
             newcomers: Newcomers::default(),
@@ -192,12 +192,16 @@ impl Admission {
     pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
         cx.decides_alone()
             && self.unconfirmed_since.is_some()
-            && self.ahead.iter().any(|member| cx.peers.contains_key(member))
+            && self
+                .ahead
+                .iter()
+                .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
     }
 
-    pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, is_ahead: bool) {
-        if is_ahead && self.asks_non_voters(cx) {
-            self.ahead.insert(member);
+    /// `ahead` is the member's newest vote, if it offers entries that this replica lacks.
+    pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, ahead: Option<Newest>) {
+        if let Some(newest) = ahead.filter(|_| self.asks_non_voters(cx)) {
+            self.ahead.insert(member, newest);
         } else {
             self.ahead.remove(&member);
         }

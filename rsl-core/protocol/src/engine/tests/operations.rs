@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::harness::*;
 use crate::engine::handover::spread_primary;
 use crate::engine::{Absence, CheckpointInfo, Command, Effect, Event, FetchOutcome, Report, Role, Unready};
+use crate::format::Record;
 use crate::types::{Ballot, Configuration, Decree, MemberSet, Position};
 use crate::wire::{Kind, Message, Named, StatusResponse};
 
@@ -60,6 +61,26 @@ fn a_sole_voter_asks_its_non_voting_members_before_it_leads() {
     assert_eq!(voter.engine.role(), Role::Initializing);
     voter.wait(2 * delay);
     assert_eq!(voter.engine.role(), Role::Primary);
+}
+
+/// The member that was ahead falls silent after the fetch, or has stopped for a difference and delivers nothing [V7-46].
+#[test]
+fn a_sole_voter_waits_only_for_entries_that_it_lacks_and_may_fetch() {
+    let mut set = MemberSet::clone(&members(1..=2));
+    set.nodes.iter_mut().zip(1..).for_each(|(node, number)| *node = node.voting(number == 1));
+    let set = Configuration { members: Arc::new(set), ..configuration(1..=2) };
+    let (held, ahead) = (at(5, 2, 1), at(6, 2, 1));
+    let log = vec![Record::Vote(vote(held, 1, "held")), Record::Vote(vote(ahead, 1, "x"))];
+    for (role, records) in [(Role::Secondary, log), (Role::Inactive, vec![])] {
+        let mut voter = TestReplica::new(settings(1), recovered(&set, held, held.ballot), 1);
+        let Message::StatusResponse(answer) = status_response(ahead, held, 2, 0) else { panic!() };
+        voter.receive(2, Message::StatusResponse(StatusResponse { state: role as u32, ..answer }));
+        let Some(Effect::Fetch { fetch, .. }) = voter.fetches.pop_front() else { panic!() };
+        let outcome = FetchOutcome::VotesEnded { empty: records.is_empty() };
+        voter.give(vec![Event::Fetched { fetch, records }, Event::FetchEnded { fetch, outcome }]);
+        voter.wait(10 * settings(1).election_delay);
+        assert_eq!(voter.engine.role(), Role::Primary, "{role:?}");
+    }
 }
 
 #[test]
