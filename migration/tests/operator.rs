@@ -214,6 +214,34 @@ fn a_member_does_not_move_to_its_namesake_in_another_set() {
 }
 
 #[test]
+fn the_tool_ignores_a_namesake_from_another_set_at_the_address_of_a_member() {
+    let mut set = Set::with(3, &["--admin", "socket"]);
+    set.cluster.kill(2);
+    set.write();
+    let (place, control) = (tempfile::tempdir().unwrap(), ports::lease(1).unwrap());
+    let extra = ["--new-service", "--admin", "socket"];
+    let mut plan = Plan::on_ports(place.path(), &set.members[2..], &[control[0].first()], &extra);
+    // The other set begins at another address, where the first one does not call it.
+    let elsewhere = ports::lease(1).unwrap();
+    let founder = Member::on_loopback("103", elsewhere[0].first());
+    let moved = plan.hosts[0].clone();
+    (plan.hosts[0].member, plan.hosts[0].members) = (founder.clone(), vec![founder]);
+    let mut other = plan.start(&ours());
+    other.write();
+    other.cluster.kill(0);
+    *other.cluster.settings_mut(0) = moved;
+    other.restart(0);
+    for named in [text(&set.path("101")).to_owned(), set.members[0].address.to_string()] {
+        until_ok(|| {
+            let list: Value =
+                serde_json::from_str(&rsl(&["member", "list", &named, "--json"]).unwrap()).unwrap();
+            let state = list["members"][2]["state"].to_string();
+            if state.contains("at its address belongs to another set") { Ok(()) } else { Err(list) }
+        });
+    }
+}
+
+#[test]
 fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
     let place = tempfile::tempdir().unwrap();
     let named = |name: &str| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
-use rsl_core::types::MemberId;
+use rsl_core::types::{MemberId, SetId};
 use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::{Answer, Description, Findings, Request, Wanted};
 
@@ -54,6 +54,8 @@ pub(super) enum Place {
 pub(super) struct Contact {
     place: Place,
     pub(super) said: Description,
+    /// The identity of its set, if it has announced one. Only [`Contact::at`] asks for that.
+    pub(super) set: Option<SetId>,
 }
 
 impl Place {
@@ -65,7 +67,7 @@ impl Place {
     }
 
     fn contact(self) -> Result<Contact, String> {
-        Ok(Contact { said: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?, place: self })
+        Ok(Contact { said: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?, place: self, set: None })
     }
 }
 
@@ -90,7 +92,8 @@ impl Contact {
         if !ask::describes(&answer) {
             return Err(format!("{address} {RUNS_LEGACY}, which takes no commands"));
         }
-        Place::Port(port).contact()
+        let set = answer.1.and_then(|announcement| announcement.claim.settled);
+        Ok(Contact { set, ..Place::Port(port).contact()? })
     }
 
     /// Asks the replica to describe itself again.

@@ -1,9 +1,10 @@
 //! A running set as the commands see it: its members, its primary, and waiting for either.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use rsl_core::types::{Decree, MemberId, MemberSet, Node};
+use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
 use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::Request;
 
@@ -50,6 +51,7 @@ pub(super) fn under_legacy(primary: MemberId) -> String {
 pub(super) struct Set {
     /// The replica that the operator has named. It may be reached through its local socket instead of its address.
     named: Contact,
+    identity: OnceLock<Option<SetId>>,
     /// The newest configuration that any replica has reported.
     pub(super) configuration: u32,
     pub(super) members: MemberSet,
@@ -74,6 +76,7 @@ impl Set {
         }
         Ok(Set {
             named,
+            identity: OnceLock::new(),
             configuration: said.configuration,
             members: said.members,
             led: said.primary,
@@ -115,11 +118,24 @@ impl Set {
         } else {
             Contact::at(&learn_address(self.node(id)?))
         }?;
-        if contact.id() == id {
-            Ok(contact)
-        } else {
+        if contact.id() != id {
             Err(format!("member {} answers at its address", contact.id()))
+        } else if contact.set.is_some_and(|theirs| self.identity().is_some_and(|own| own != theirs)) {
+            Err("the replica at its address belongs to another set (see docs/RECOVERY.md#a-member-of-another-set)".to_owned())
+        } else {
+            Ok(contact)
         }
+    }
+
+    /// The identity of the named replica's set. A local socket does not tell it, so that replica is then asked at its address.
+    fn identity(&self) -> Option<SetId> {
+        let Set { named, identity, .. } = self;
+        let at_its_address = || {
+            let found = Contact::at(&learn_address(named.said.members.get(named.id())?)).ok()?;
+            // The replica may have moved, and left its address to another one.
+            found.set.filter(|_| found.id() == named.id() && found.said.admin == named.said.admin)
+        };
+        *identity.get_or_init(|| named.set.or_else(at_its_address))
     }
 
     /// The status of a member that answers and takes no commands.
