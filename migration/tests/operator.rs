@@ -242,6 +242,19 @@ fn the_tool_ignores_a_namesake_from_another_set_at_the_address_of_a_member() {
 }
 
 #[test]
+fn a_member_of_another_set_with_fewer_changes_is_not_added() {
+    let (set, place) = (Set::with(2, &["--admin", "socket"]), tempfile::tempdir().unwrap());
+    let mut other = Plan::with_ids(place.path(), &["107"], &["--new-service"]).start(&ours());
+    other.write();
+    let (named, stranger) = (set.path("101"), other.members[0].to_string());
+    rsl(&["member", "remove", text(&named), "102"]).unwrap();
+    for how in ["--non-voting", "--voting"] {
+        let why = rsl(&["member", "add", text(&named), &stranger, how, "--timeout", "30s"]).unwrap_err();
+        assert_has(&why, "member 107 belongs to another set");
+    }
+}
+
+#[test]
 fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
     let place = tempfile::tempdir().unwrap();
     let named = |name: &str| {

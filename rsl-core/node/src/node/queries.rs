@@ -147,9 +147,9 @@ impl ReplicaNode {
         absent
     }
 
-    /// Whether the replica that answers for a present member at its proposed address is not that member. Only a voter needs its directory.
+    /// Whether the replica that answers for a member at its proposed address is not that member. Only a present voter needs its directory.
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
-        let (known, own) = (self.cx.members.get(*member)?, *self.cx.state.set_identity.lock());
+        let own = *self.cx.state.set_identity.lock();
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
         let has_its_directory = match (word, self.member.identity.machine.directory_of(*member)) {
             (Some(word), Some(directory)) => word.directory == directory,
@@ -161,6 +161,7 @@ impl ReplicaNode {
         if own.zip(word.and_then(|word| word.claim.settled)).is_some_and(|(own, theirs)| own != theirs) {
             Some(Absence::OtherSet)
         } else {
+            let known = self.cx.members.get(*member)?;
             (known.is_voting() && !is_same_place(known, proposed) && !has_its_directory)
                 .then_some(Absence::OtherDirectory)
         }
