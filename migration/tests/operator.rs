@@ -254,6 +254,29 @@ fn a_member_of_another_set_with_fewer_changes_is_not_added() {
     }
 }
 
+/// A member that saves starts no election [V7-56].
+#[test]
+fn the_checkpoint_after_a_change_waits_for_a_primary() {
+    let mut set = Plan::new(2, &["--admin", "socket"]).start(&ours());
+    let primary = set.write();
+    let (other, named) = (1 - primary, set.dir(primary));
+    let id = set.members[other].id.clone();
+    rsl(&["member", "demote", text(&named), &id]).unwrap();
+    let checkpoint = |set: &Set| newest_file(&set.dir(other), "codex");
+    let before = checkpoint(&set);
+    for place in [primary, other] {
+        set.ask(place, "canbecome 0");
+    }
+    rsl(&["member", "promote", text(&named), &id, "--force"]).unwrap();
+    assert_has(&rsl(&["checkpoint", text(&named), "--timeout", "5s"]).unwrap_err(), "no primary");
+    assert_eq!(checkpoint(&set), before);
+    set.ask(primary, "canbecome 1");
+    set.until("the secondary saves", |set| {
+        set.write();
+        checkpoint(set) != before
+    });
+}
+
 #[test]
 fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
     let place = tempfile::tempdir().unwrap();

@@ -35,7 +35,7 @@ use super::Action;
 use super::context::Context;
 use super::peers::Peers;
 use crate::engine::{Command, Destination, Event, Role, Status};
-use crate::types::{Configuration, Decree, Instant, MemberId, Node};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node};
 use crate::wire::admin::Wanted;
 use crate::wire::{Announcement, Echo, MemberNote, Named, Obstacle, WishOffer};
 
@@ -272,12 +272,16 @@ impl Wishes {
             cx.reports.tell_unfinished_change(now, obstacle);
         }
         self.get_checkpoint(cx, now, status, note.obstacle == Some(Obstacle::Checkpoint));
-        self.open_way_back(cx, status.role);
+        self.open_way_back(cx, status);
     }
 
     /// Asks for a checkpoint after the last list of members that only this library understands, so that a legacy program would replay none.
-    fn open_way_back(&mut self, cx: &mut Context, role: Role) {
-        let decree = self.plain_from.take_if(|_| matches!(role, Role::Primary | Role::Secondary));
+    fn open_way_back(&mut self, cx: &mut Context, status: &Status) {
+        let role = status.role;
+        // A member that saves starts no election, so the checkpoint waits for the first vote of the configuration.
+        let has_begun = status.accepted.ballot != Ballot::EMPTY;
+        let decree =
+            self.plain_from.take_if(|_| has_begun && matches!(role, Role::Primary | Role::Secondary));
         if let Some(decree) = decree.filter(|_| !cx.core.is_pipelining() && !cx.state.stored.is_on()) {
             cx.events.push(if role == Role::Primary {
                 Event::CopyCheckpoint(decree)
