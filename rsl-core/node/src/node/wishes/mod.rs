@@ -224,7 +224,7 @@ impl Wishes {
         is_ready: bool,
         actions: &mut Vec<Action>,
     ) {
-        let Wishes { lists, notes, open, leading, .. } = self;
+        let Wishes { lists, notes, open, leading, plain_from, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
         // The callers see the primary's last report, also if this member is the primary.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
@@ -233,7 +233,9 @@ impl Wishes {
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        note.is_ready = status.state_configuration == lists.number && is_ready;
+        // Members that do not take turns may all save at once, and none of them could lead then.
+        let is_saving = !cx.settings.engine.saves_in_turn && (status.saving || plain_from.is_some());
+        note.is_ready = status.state_configuration == lists.number && is_ready && !is_saving;
         note.echo = Some(echo.clone());
         notes.take(now, own, note.clone());
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };

@@ -18,6 +18,8 @@ pub(super) struct Facts<'a> {
     pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
     /// The member may vote, and has applied nearly everything.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
+    /// The members may all save at once, and this one has said that it is not ready.
+    pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
     /// The member is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
     /// The member would continue the wish if it became primary.
@@ -93,8 +95,12 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
         votes(present, *member) && is_able
     };
     let successor = wanted.voters().map(|node| node.id).find(can_lead);
+    let candidates = ids(wanted, |node| node.is_voting() && works(wanted, node.id));
+    let would_lack_primary =
+        !votes(wanted, facts.primary) && candidates.iter().all(|member| (facts.is_busy)(*member));
     match (change(next), successor.filter(|_| facts.may_hand_over && !votes(wanted, facts.primary))) {
         _ if !behind.is_empty() => Step::Wait(Obstacle::CatchUp(behind)),
+        (Step::Change(_), _) if would_lack_primary => Step::Wait(Obstacle::CatchUp(candidates)),
         (Step::Change(_), Some(successor)) => Step::HandOver(successor),
         (step, _) => step,
     }

@@ -44,6 +44,7 @@ fn step(present: &str, wanted: &str, [down, behind, early, apart]: [&str; 4]) ->
         follows: &|member| !ids(down).contains(&member),
         hears: &|member, other| ![member, other].iter().all(|id| ids(apart).contains(id)),
         is_ready: &|member| !ids(behind).contains(&member),
+        is_busy: &|member| ids(behind).contains(&member),
         is_early: &|member| ids(early).contains(&member),
         takes_wishes: &|member| !ids(early).contains(&member),
     };
@@ -72,6 +73,12 @@ fn a_primary_that_leaves_hands_over_to_a_voter_that_stays() {
     assert_eq!(step("1 2 3", "2 3", ["", "", "2", ""]), Step::HandOver(node("3").id));
     assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
     assert_eq!(step("1 2 3 4n 5n 6n", "4 5 6", ["3", "", "", ""]), change("4 5 6"));
+}
+
+#[test]
+fn a_primary_stays_until_another_voter_could_lead() {
+    assert_eq!(step("1 2 3", "2 3", ["", "2 3", "", ""]), Step::Wait(Obstacle::CatchUp(ids("2 3"))));
+    assert_eq!(step("1 2 3", "1 2", ["", "1 2 3", "", ""]), change("1 2"));
 }
 
 #[test]
