@@ -278,6 +278,21 @@ fn the_checkpoint_after_a_change_waits_for_a_primary() {
 }
 
 #[test]
+fn an_idle_set_with_legacy_members_and_rare_heartbeats_removes_a_member() {
+    let mut plan = Plan::new(3, &["--heartBeatIntervalSec", "4", "--electionDelaySec", "12"]);
+    let start_legacy = |mut settings: HostSettings| {
+        settings.extra.push("--cannot-become".to_owned());
+        Host::start(&legacy(), settings).unwrap()
+    };
+    let others = plan.hosts.split_off(1);
+    plan.hosts[0].extra.push("--admin=socket".to_owned());
+    let mut set = plan.start(&ours());
+    let _others: Vec<Host> = others.into_iter().map(start_legacy).collect();
+    set.write();
+    rsl(&["member", "remove", text(&set.dir(0)), "103", "--timeout", "1m"]).unwrap();
+}
+
+#[test]
 fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
     let place = tempfile::tempdir().unwrap();
     let named = |name: &str| {

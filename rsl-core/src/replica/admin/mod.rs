@@ -30,7 +30,7 @@ const SOCKET: &str = "admin.sock";
 /// How long a change may take until it is executed here, and the pause between two polls.
 const CHANGE: Duration = Duration::from_secs(20);
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// After this time the tool hears what a wish waits for, and repeats it.
+/// After at least this time the tool hears what a wish waits for, and repeats it.
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a replica that ends waits for the answers to the commands that it has begun.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -247,7 +247,9 @@ impl Administration {
             Err(why) => return failed(why),
             Ok(()) => {}
         }
-        let (until, mut obstacle) = (Instant::now() + WISH_TIMEOUT, Obstacle::Changing);
+        // In an idle set, legacy members confirm the configuration with one heartbeat, and the step with the next one.
+        let timeout = (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE);
+        let (until, mut obstacle) = (Instant::now() + timeout, Obstacle::Changing);
         while let Some(state) =
             until.checked_duration_since(Instant::now()).and_then(|left| states.recv_timeout(left).ok())
         {
