@@ -293,6 +293,15 @@ fn an_idle_set_with_legacy_members_and_rare_heartbeats_removes_a_member() {
 }
 
 #[test]
+fn the_host_name_of_a_new_member_leaves_room_for_the_mark_of_a_non_voter() {
+    let (set, port) = (Set::with(1, &["--admin", "socket"]), ports::lease(1).unwrap());
+    for (length, why) in [(244, "does not answer"), (245, "longer than 244 bytes")] {
+        let new = format!("104@127.0.0.1:{}/{}", port[0].first(), "a".repeat(length));
+        assert_has(&rsl(&["member", "add", text(&set.path("101")), &new]).unwrap_err(), why);
+    }
+}
+
+#[test]
 fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
     let place = tempfile::tempdir().unwrap();
     let named = |name: &str| {

@@ -7,7 +7,7 @@ use super::{Order, ReplicaNode, ServiceStatus, Sources, Wish, check_list, is_sam
 use crate::changes::{Change, ChangeRefused};
 use crate::engine::{Absence, ConnectionId, Engine, Event, PeerLink, Probe, Status};
 use crate::shared::{NodeState, Refused};
-use crate::types::{Instant, MemberId, MemberSet, Node, ProtocolVersion};
+use crate::types::{Instant, MAX_HOST_NAME, MemberId, MemberSet, NON_VOTING, Node, ProtocolVersion};
 use crate::wire::admin::{Edit, Findings, Wanted};
 use crate::wire::{Message, VotingStatus};
 
@@ -204,6 +204,15 @@ pub(super) fn questions_for(
             .filter_map(|list| list.get(node.id))
             .any(|known| is_same_place(known, node))
     });
+    // A new member begins without a vote, and the mark for that is a part of its host name.
+    let longest = MAX_HOST_NAME - NON_VOTING.len();
+    let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
+    if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > longest) {
+        return Err(ChangeRefused::Edit(format!(
+            "host name of member {} is longer than {longest} bytes",
+            node.id
+        )));
+    }
     Ok(Change::for_wish(configuration, members.into(), nodes, is_forced))
 }
 
