@@ -8,7 +8,7 @@ use super::belonging::SECOND_SET_REQUEST;
 use super::checker::Violation;
 use super::network::End;
 use super::plan::member;
-use super::service::{Submission, with_payload, without_version};
+use super::service::{WriteAttempt, with_payload, without_version};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_node::replicated::Failure;
 use rsl_core_node::{Cookie, Grouping, Refused};
@@ -148,7 +148,7 @@ impl World<'_> {
             return Ok(None);
         };
         let at =
-            Submission { service, time, now: self.now, member: Some((end.node, local)), payload: &payload };
+            WriteAttempt { service, time, now: self.now, member: Some((end.node, local)), payload: &payload };
         match way {
             Way::Plain => Ok(population.plain(at)),
             Way::MaybeOnce => population.write(at, process.state.is_primary_as_told()),

@@ -25,7 +25,7 @@ use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
 pub(crate) use build::{Build, DigestChange, Flaw, Mended, NEWEST_VERSION, POISON, STRAY, without_version};
-pub(crate) use population::{Population, Submission, YEAR, is_of_library, payload_of, with_payload};
+pub(crate) use population::{Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
 use subscriber::Subscriber;
 

@@ -58,7 +58,7 @@ pub(crate) fn payload_of(request: &[u8]) -> &[u8] {
 
 /// A unique payload that is given to a member.
 #[derive(Clone, Copy)]
-pub(crate) struct Submission<'a> {
+pub(crate) struct WriteAttempt<'a> {
     pub(crate) service: &'a Service,
     /// What [`Population::admit`] has returned.
     pub(crate) time: Option<Time>,
@@ -200,7 +200,7 @@ impl Population {
     }
 
     /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before and after it expires.
-    fn choose_key(&mut self, at: Submission<'_>) -> Option<(Kind, Option<Time>)> {
+    fn choose_key(&mut self, at: WriteAttempt<'_>) -> Option<(Kind, Option<Time>)> {
         let (node, local) = at.member.filter(|_| self.rng.chance(300))?;
         let (core, shared) = (&at.service.core, &at.service.shared);
         let (hash, short) = (self.rng.below(KEYS), self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]));
@@ -211,7 +211,7 @@ impl Population {
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.
-    pub(crate) fn plain(&self, at: Submission<'_>) -> Bytes {
+    pub(crate) fn plain(&self, at: WriteAttempt<'_>) -> Bytes {
         let head = if at.payload.starts_with(SAVE) {
             Kind::Checkpoint.bare(None)
         } else {
@@ -221,7 +221,7 @@ impl Population {
     }
 
     /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one takes its place.
-    pub(crate) fn write(&mut self, at: Submission<'_>, is_leader: bool) -> Result<Bytes, Violation> {
+    pub(crate) fn write(&mut self, at: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
         let (core, numbered) = (&at.service.core, (id, fingerprint(at.payload)));
         match core.submit_numbered((id, core.fingerprint(at.payload)), is_leader, || {
@@ -242,7 +242,7 @@ impl Population {
     /// The request of `write_anywhere`, `write_once_anywhere` or `write_with_key`.
     pub(crate) fn forward(
         &mut self,
-        at: Submission<'_>,
+        at: WriteAttempt<'_>,
         token: u64,
         timeout: Duration,
     ) -> Result<Bytes, Violation> {

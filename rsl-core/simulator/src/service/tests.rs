@@ -59,15 +59,15 @@ fn members_agree_through_repeats_copies_and_restarts() {
         for decree in 1..200 {
             let (now, payload) = (Instant(decree * 300_000), format!("command {decree}"));
             let time = leader.core.keeps_time().then(|| clients.wall_time(0, now));
-            let at = Submission { service: &leader, time, now, member: None, payload: payload.as_bytes() };
+            let at = WriteAttempt { service: &leader, time, now, member: None, payload: payload.as_bytes() };
             let mut requests = vec![
-                clients.forward(Submission { service: &other, ..at }, decree, SECOND).unwrap(),
-                clients.write(Submission { payload: b"direct", ..at }, true).unwrap(),
+                clients.forward(WriteAttempt { service: &other, ..at }, decree, SECOND).unwrap(),
+                clients.write(WriteAttempt { payload: b"direct", ..at }, true).unwrap(),
             ];
             assert_eq!(payload_of(&requests[0]), at.payload);
             requests.extend(leader.poll_alarm(time, true).0.inspect(|_| alarms += 1));
             let copies = decree % 20 == 0;
-            requests.extend(copies.then(|| clients.plain(Submission { payload: SAVE, ..at })));
+            requests.extend(copies.then(|| clients.plain(WriteAttempt { payload: SAVE, ..at })));
             let vote = vote(decree, requests);
             for service in [&leader, &other] {
                 let executed = service.execute(&vote, None, now);
@@ -192,7 +192,7 @@ fn a_write_that_was_not_taken_must_not_be_applied() {
             started(Service::in_memory(false, false, &Build::default())),
             Population::new(Rng::new(seed, 0)),
         );
-        let at = Submission { service: &service, time: None, now: START, member: None, payload: b"first" };
+        let at = WriteAttempt { service: &service, time: None, now: START, member: None, payload: b"first" };
         let first = clients.forward(at, 1, SECOND).unwrap();
         assert_eq!(clients.failed(1, Failure::NotTaken, START), Ok(Some(SECOND)));
         let vote = vote(1, vec![first, clients.retry(1, 2, b"second")]);
