@@ -65,6 +65,8 @@ pub(super) struct Proposer {
     /// The votes that this primary has not proposed yet.
     queue: Queue,
     taken: Taken,
+    /// The forwarded batches in the newest vote of this term.
+    newest_shares: Vec<Share>,
     /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
     relinquishing: bool,
     /// The application's data about this primary, which every vote and Prepare carries.
@@ -264,6 +266,7 @@ impl Proposer {
         self.awaits_identity = self.awaits_identity.and(Some(cx.now));
         self.outstanding.clear();
         (self.chosen_at, self.taken) = (None, Taken::default());
+        self.newest_shares.clear();
         self.fence = cx.accepted.decree().next();
         if !cx.execution_is_idle() {
             self.execution_held = true;

@@ -119,6 +119,7 @@ impl Engine {
             let receipt = Named::ForwardPlaced(self.cx.term_header(), Placement { decree, batches });
             self.forwarder.send_receipt(&self.cx, &mut self.out, member, receipt);
         }
+        self.proposer.set_newest_shares(shares);
     }
 
     /// Tells each member which of its batches this primary will never propose, so that the member can send them to the

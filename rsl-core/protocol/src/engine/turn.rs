@@ -7,7 +7,7 @@ use super::input::{Answer, Command, Event, Origin};
 use super::invariants::Snapshot;
 use super::leadership::{Candidacy, Reason, Tenure};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
-use crate::wire::{Message, Named};
+use crate::wire::{Message, Named, Placement};
 
 /// The events that wait for their step of the turn. The lists are empty between turns, and keep their memory.
 #[derive(Debug, Default)]
@@ -198,6 +198,12 @@ impl Engine {
         let vote = self.proposer.unacknowledged_by(member).filter(|_| cx.role == Role::Primary);
         if let Some(vote) = vote {
             RareBranch::SentAgain.reached();
+            // Without their places, the member would take its own requests in the vote for those of other callers.
+            let batches = self.proposer.newest_batches_of(member);
+            if !batches.is_empty() {
+                let placement = Placement { decree: vote.decree(), batches };
+                self.out.send(cx, to, Named::ForwardPlaced(cx.term_header(), placement));
+            }
             self.out.send(cx, to, Named::Vote(vote.clone()));
         }
         if let Some(prepare) = self.leadership.unanswered_prepare(member) {

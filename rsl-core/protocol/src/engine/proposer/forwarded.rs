@@ -37,6 +37,16 @@ impl Proposer {
         self.leads(cx) && !self.draining
     }
 
+    pub(in crate::engine) fn set_newest_shares(&mut self, shares: Vec<Share>) {
+        self.newest_shares = shares;
+    }
+
+    /// The batches of `member` in the newest vote, each with the index of its first request.
+    pub(in crate::engine) fn newest_batches_of(&self, member: MemberId) -> Vec<(BatchId, u32)> {
+        let own = self.newest_shares.iter().filter(|share| share.member == member);
+        own.map(|share| (share.id, share.first)).collect()
+    }
+
     /// For each run of `member`, the last batch that this primary may have proposed. It has proposed no later batch of
     /// that run.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {

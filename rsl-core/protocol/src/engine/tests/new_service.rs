@@ -228,3 +228,19 @@ fn long_requests_with_the_same_bytes_get_their_answers() {
     cluster.run(DELAY / 4);
     assert!(cluster.replicas.iter().all(|(member, replica)| replica.ended() == [(*member, None)]));
 }
+
+/// Only the primary's connection ends, so the member has no reason to send its batch again [V7-43].
+#[test]
+fn a_resent_vote_comes_with_the_places_of_its_batches() {
+    let (mut cluster, primary) = fast(None);
+    let member = others(primary)[0];
+    let newest = |cluster: &Cluster| cluster.replicas[&primary].engine.status().accepted.decree;
+    let before = newest(&cluster);
+    forward(&mut cluster, member, 1, "first");
+    cluster.run_until(DELAY / 4, |cluster| newest(cluster) > before);
+    cluster.replicas.get_mut(&primary).unwrap().sent.clear();
+    notice(&mut cluster, primary, Event::Reset(id(member)));
+    forward(&mut cluster, member, 2, "second");
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.replicas[&member].ended(), [(1, None), (2, None)]);
+}
