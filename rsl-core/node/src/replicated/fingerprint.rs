@@ -12,21 +12,39 @@ pub struct Fingerprint {
     pub(super) stored: u64,
     /// A hash that all forms of the command have. `None` after a load.
     loose: Option<u32>,
-    /// One bit for each name in its JSON. If a repeat has all of them and more, or the reverse, another build may have written it.
-    names: u64,
+    fields: Fields,
     /// An equal command may have another stored hash: a list may be a set, or a later build may have added an empty field.
     has_other_forms: bool,
 }
 
+/// A summary of the fields in the JSON of a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Fields {
+    /// One bit for each name.
+    names: u64,
+    /// One bit for each text, number or word that is not empty, together with its name.
+    values: u64,
+}
+
+impl Fields {
+    /// Whether a build with more fields may have written the same command as `other`.
+    const fn is_part_of(self, other: Fields) -> bool {
+        self.names != 0
+            && self.names != other.names
+            && self.names & !other.names == 0
+            && self.values & !other.values == 0
+    }
+}
+
 impl From<u64> for Fingerprint {
     fn from(stored: u64) -> Fingerprint {
-        Fingerprint { stored, loose: None, names: 0, has_other_forms: false }
+        Fingerprint { stored, loose: None, fields: Fields::default(), has_other_forms: false }
     }
 }
 
 impl Fingerprint {
     fn new(stored: u64, loose: u64, has_other_forms: bool) -> Fingerprint {
-        Fingerprint { stored, loose: Some((loose >> 32) as u32), names: 0, has_other_forms }
+        Fingerprint { stored, loose: Some((loose >> 32) as u32), fields: Fields::default(), has_other_forms }
     }
 
     /// The fingerprint of JSON, or else of plain bytes.
@@ -35,8 +53,8 @@ impl Fingerprint {
         // The codec of an option puts this byte before its value, and the stored hash then depends on all order.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
         match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
-            Some((loose, names, has_other_forms)) => Fingerprint {
-                names,
+            Some((loose, fields, has_other_forms)) => Fingerprint {
+                fields,
                 ..Fingerprint::new(stored, loose, has_other_forms || json.len() < command.len())
             },
             None => Fingerprint::new(stored, stored, false),
@@ -50,9 +68,7 @@ impl Fingerprint {
 
     /// Whether the command of a repeat is certainly not the first one.
     pub(super) fn contradicts(self, repeat: Fingerprint) -> bool {
-        let has_other_fields = self.names != repeat.names
-            && [self.names, repeat.names].contains(&(self.names & repeat.names))
-            && self.names.min(repeat.names) != 0;
+        let has_other_fields = self.fields.is_part_of(repeat.fields) || repeat.fields.is_part_of(self.fields);
         self.stored != repeat.stored
             && !has_other_fields
             && self.loose.map_or(!repeat.has_other_forms, |loose| Some(loose) != repeat.loose)
@@ -82,13 +98,15 @@ struct Open {
     name: Option<u64>,
 }
 
-/// A hash of JSON without any order, and without members that are zero, empty or `null`. Also gives the bits of its names, and says
+/// A hash of JSON without any order, and without members that are zero, empty or `null`. Also gives its fields, and says
 /// whether the hash has left anything out.
 /// `None` if the brackets and quotes do not match.
-fn loosely(json: &[u8]) -> Option<(u64, u64, bool)> {
-    let (mut open, mut rest, mut names, mut has_other_forms) = (Vec::<Open>::new(), json, 0, false);
+fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
+    let (mut open, mut rest, mut has_other_forms) = (Vec::<Open>::new(), json, false);
+    let mut fields = Fields::default();
     loop {
         rest = &rest[rest.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
+        let is_token = !matches!(rest[0], b'}' | b']');
         let value = match rest[0] {
             b'{' | b'[' if open.len() == MAX_DEPTH => return None,
             b'{' | b'[' => {
@@ -109,11 +127,15 @@ fn loosely(json: &[u8]) -> Option<(u64, u64, bool)> {
             }
         };
         let Some(parent) = open.last_mut() else {
-            return rest.trim_ascii().is_empty().then_some((value, names, has_other_forms));
+            return rest.trim_ascii().is_empty().then_some((value, fields, has_other_forms));
         };
         if let Some(after) = rest.trim_ascii_start().strip_prefix(b":") {
-            (parent.name, rest, names) = (Some(value), after, names | 1 << (value >> 58));
+            (parent.name, rest) = (Some(value), after);
+            fields.names |= 1 << (value >> 58);
             continue;
+        }
+        if is_token && value != 0 {
+            fields.values |= 1 << (mix(parent.name.unwrap_or_default(), value) >> 58);
         }
         match parent.name.take() {
             Some(_) if value == 0 => has_other_forms = true,
@@ -195,6 +217,9 @@ mod tests {
             ("\x01{\"a\":1,\"b\":2}", "\x01{\"b\":2,\"a\":1}", [false, false]),
             (r#"{"a":5}"#, r#"{"a":5,"b":"00:00:00"}"#, [false, false]),
             (r#"{"a":5}"#, r#"{"a":5,"b":"EUR"}"#, [false, true]),
+            (r#"{"Put":{"a":5,"b":"EUR"}}"#, r#"{"Put":{"a":5}}"#, [false, true]),
+            (r#"{"a":5}"#, r#"{"a":6,"b":"EUR"}"#, [true, true]),
+            (r#"{"$type":"put","Key":"a","Value":"x"}"#, r#"{"$type":"delete","Key":"a"}"#, [true, true]),
             (r#"{"Put":5}"#, r#"{"Delete":5}"#, [true, true]),
             (r#"{"a":5}"#, r#"{"a":6}"#, [true, true]),
             (r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, [true, true]),
