@@ -144,13 +144,19 @@ impl Engine {
         self.leadership.start_quorum_check(&self.cx);
         // The vote leaves while this replica logs it [DEC-11]. The promise for its ballot has been durable
         // since the election [PROTO-7].
-        if !self.cx.peers.is_empty() {
+        let has_peers = !self.cx.peers.is_empty();
+        let is_sole_voter = self.cx.decides_alone();
+        if has_peers && !is_sole_voter {
             self.out.send(&self.cx, Destination::AllPeers, Named::Vote(vote.clone()));
         }
         if vote.is_linked() {
             self.window.make_room(&self.cx, vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.cx.now));
+        // After a crash, a sole voter waits for every non-voting member that is ahead of it. So none may get ahead [V7-46].
+        if has_peers && is_sole_voter {
+            self.out.send_after(Destination::AllPeers, Named::Vote(vote.clone()), self.cx.log.gate());
+        }
         self.proposer.await_majority(&self.cx, vote, proposal, seq);
     }
 

@@ -204,7 +204,7 @@ impl Engine {
                 let placement = Placement { decree: vote.decree(), batches };
                 self.out.send(cx, to, Named::ForwardPlaced(cx.term_header(), placement));
             }
-            self.out.send(cx, to, Named::Vote(vote.clone()));
+            self.out.send_after(to, Named::Vote(vote.clone()), cx.log.gate().filter(|_| cx.decides_alone()));
         }
         if let Some(prepare) = self.leadership.unanswered_prepare(member) {
             self.out.send(cx, to, Named::Prepare(prepare.clone()));

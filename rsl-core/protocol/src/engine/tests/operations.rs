@@ -63,6 +63,25 @@ fn a_sole_voter_asks_its_non_voting_members_before_it_leads() {
     assert_eq!(voter.engine.role(), Role::Primary);
 }
 
+/// A crash must not leave a non-voting member ahead of the only voter [V7-46] [DEC-11].
+#[test]
+fn only_a_sole_voter_logs_a_vote_before_it_sends_it() {
+    for (voters, sends_early) in [(1, false), (2, true)] {
+        let mut cluster = with_voters(voters, 3);
+        cluster.run(SECOND / 2);
+        let primary = cluster.primary().unwrap();
+        let primary = cluster.replicas.get_mut(&primary).unwrap();
+        let has_sent = |primary: &TestReplica| primary.sent.iter().any(|(_, it)| it.kind() == Kind::Vote);
+        primary.sent.clear();
+        primary.hold_disk = true;
+        primary.replicate(1, "x");
+        primary.give(vec![Event::Reset(id(3))]);
+        assert_eq!(has_sent(primary), sends_early);
+        primary.sync();
+        assert!(has_sent(primary));
+    }
+}
+
 /// The member that was ahead falls silent after the fetch, or has stopped for a difference and delivers nothing [V7-46].
 #[test]
 fn a_sole_voter_waits_only_for_entries_that_it_lacks_and_may_fetch() {
