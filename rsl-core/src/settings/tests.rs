@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::value::Value as _;
 use super::*;
 use crate::types::{MemberId, Node, ProtocolVersion};
 

@@ -178,7 +178,7 @@ impl Administration {
         if let Some(refusal) = executor.refuse_member(request).filter(|_| recipient != Recipient::Backup) {
             return send(&refusal, into);
         }
-        let serve = |into: &mut dyn Write| executor.serve_state(recipient, into);
+        let serve = |into: &mut dyn Write| shared.executor(&*self.machine).serve_state(recipient, into);
         match request {
             Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
                 self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
