@@ -243,8 +243,8 @@ impl ServiceState {
         may
     }
 
-    /// Whether another member may copy the live state. After a delegated digest, the state first has to match a later one, which this call
-    /// asks for. Otherwise a wrong leader and its copy could outvote a sound member [V7-65].
+    /// Whether another member may copy the live state, or the set may rest on it alone. After a delegated digest, the state first has to
+    /// match a later one, which this call asks for. Otherwise a wrong leader and its copy could outvote a sound member [V7-65].
     pub(crate) fn may_give_state(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))

@@ -1,9 +1,10 @@
 //! What a large state costs: pauses for digests, and objects in memory.
 
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use parking_lot::Mutex;
 
+use super::verdicts::findings;
 use super::*;
 use crate::node::replicated::{Alarm, Core, Host};
 use crate::node::{Checks, ServiceState};
@@ -13,7 +14,7 @@ use crate::types::{self, Decree, SetId};
 /// A sum with a slow digest. Each object counts its own digests.
 #[derive(Default)]
 struct Slow {
-    sum: u64,
+    sum: AtomicU64,
     digests: AtomicU32,
 }
 
@@ -22,16 +23,16 @@ impl Application for Slow {
     type Answer = ();
 
     fn apply(&mut self, more: u64) {
-        self.sum += more;
+        *self.sum.get_mut() += more;
     }
 
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-        self.sum.encode(into)
+        self.sum.load(Ordering::SeqCst).encode(into)
     }
 
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let mut bytes = [0; 8];
-        from.read_exact(&mut bytes).map(|()| self.sum = u64::from_le_bytes(bytes))
+        from.read_exact(&mut bytes).map(|()| *self.sum.get_mut() = u64::from_le_bytes(bytes))
     }
 
     fn state_digest(&self) -> Option<&dyn StateDigest> {
@@ -43,7 +44,7 @@ impl StateDigest for Slow {
     fn digest(&self) -> StoreResult<u64> {
         std::thread::sleep(Duration::from_millis(200));
         self.digests.fetch_add(1, Ordering::SeqCst);
-        Ok(self.sum)
+        Ok(self.sum.load(Ordering::SeqCst))
     }
 }
 
@@ -66,6 +67,41 @@ async fn a_leader_takes_a_slow_digest_only_if_the_others_need_it() {
     assert_eq!(digests_at_checkpoint(&set).await, confirmed);
     set.stop((leader + 1) % 3).await;
     assert!(digests_at_checkpoint(&set).await > confirmed);
+}
+
+/// A set of three, and its leader. The leader's sum is too high by 1,000, and it has left the last digest to the others.
+async fn with_wrong_leader(
+    create: impl Fn() -> Slow + Clone + Send + Sync + 'static,
+) -> (TestSet<Slow>, usize) {
+    let set = TestSet::start(3, create)
+        .await
+        .with(|it| it.config(|config| config.election_delay(TEST_TIMEOUT / 20)))
+        .await;
+    let leader = set.leader().await;
+    for _ in 0..3 {
+        set.write(&1).await;
+        set.member(leader).checkpoint().await.unwrap();
+    }
+    set.member(leader).read_local(|slow| slow.sum.fetch_add(1000, Ordering::SeqCst));
+    (set, leader)
+}
+
+/// [V7-65]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_is_compared_before_it_becomes_the_only_voter() {
+    for is_wrong in [true, false] {
+        let (set, leader) = with_wrong_leader(Slow::default).await;
+        let member = set.member(leader);
+        if !is_wrong {
+            member.read_local(|slow| slow.sum.fetch_sub(1000, Ordering::SeqCst));
+        }
+        let alone = vec![member.members().swap_remove(leader)];
+        let is_refuted = tokio::select! {
+            Ok(()) = member.set_members(alone) => false,
+            () = until(|| findings(member).has_stopped) => true,
+        };
+        assert_eq!(is_refuted, is_wrong);
+    }
 }
 
 /// A table that its constructor allocates. Each object has its own count, and all share the sum of the commands.

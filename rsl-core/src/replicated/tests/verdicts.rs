@@ -139,7 +139,7 @@ impl Stores {
     }
 }
 
-fn findings<A: Replicable>(member: &Replicated<A>) -> Findings {
+pub(super) fn findings<A: Replicable>(member: &Replicated<A>) -> Findings {
     *member.0.replica.ask(LoopMessage::Findings).unwrap_or_default()
 }
 

@@ -156,7 +156,14 @@ impl Leading {
                 lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
             has(node.id, Announcement::WISHES).unwrap_or(was_asked)
         };
+        let votes_alone = |nodes: &[Node]| nodes.iter().all(|node| node.is_voting() == (node.id == own));
         let (nodes, obstacle) = match step {
+            // The digest of a sole voter decides, so this is the last chance to compare its state with another [V7-65].
+            Step::Change(nodes)
+                if !is_forced && votes_alone(&nodes) && !cx.state.service.may_give_state() =>
+            {
+                return Obstacle::CatchUp(vec![own]);
+            }
             Step::Change(nodes) => (nodes, Obstacle::Changing),
             Step::HandOver(successor) => {
                 if handed_over.is_none() {
