@@ -16,6 +16,8 @@ use crate::types::{self, Decree, SetId};
 struct Slow {
     sum: AtomicU64,
     digests: AtomicU32,
+    /// Each version has its own kind of digest.
+    version: u32,
 }
 
 impl Application for Slow {
@@ -38,9 +40,17 @@ impl Application for Slow {
     fn state_digest(&self) -> Option<&dyn StateDigest> {
         Some(self)
     }
+
+    fn service_version(&self) -> u32 {
+        self.version
+    }
 }
 
 impl StateDigest for Slow {
+    fn scheme(&self) -> u32 {
+        self.version
+    }
+
     fn digest(&self) -> StoreResult<u64> {
         std::thread::sleep(Duration::from_millis(200));
         self.digests.fetch_add(1, Ordering::SeqCst);
@@ -102,6 +112,25 @@ async fn a_leader_is_compared_before_it_becomes_the_only_voter() {
         };
         assert_eq!(is_refuted, is_wrong);
     }
+}
+
+/// Beside a newer build, a leader saves its checkpoints itself [V7-63] [V7-65].
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_to_another_digest_does_not_save_a_wrong_leader() {
+    let version = Arc::<AtomicU32>::default();
+    let installed = Arc::clone(&version);
+    let create = move || Slow { version: installed.load(Ordering::SeqCst), ..Slow::default() };
+    let (mut set, leader) = with_wrong_leader(create).await;
+    version.store(1, Ordering::SeqCst);
+    set.restart((leader + 1) % 3).await;
+    version.store(0, Ordering::SeqCst);
+    set.write(&1).await;
+    until(|| !findings(set.member(leader)).differences.is_empty()).await;
+    // The call waits for as long as the two members with the earlier build differ.
+    let _ = tokio::time::timeout(TEST_TIMEOUT / 20, set.member(leader).checkpoint()).await;
+    set.restart(leader).await;
+    set.write(&1).await;
+    assert_eq!(set.member(leader).read(|slow| slow.sum.load(Ordering::SeqCst)).await, Ok(5));
 }
 
 /// A table that its constructor allocates. Each object has its own count, and all share the sum of the commands.

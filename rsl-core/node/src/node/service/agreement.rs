@@ -50,9 +50,9 @@ impl Service {
     /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.
     pub(super) fn watch_confirmation(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let shared = &cx.state.service;
-        let (reproduced, changed_at) = {
+        let (reproduced, changed_at, last_delegated) = {
             let applied = shared.applied.lock();
-            (applied.reproduced(), applied.changed_at)
+            (applied.reproduced(), applied.changed_at, applied.last_delegated)
         };
         let progress = &cx.state.progress;
         let is_served = cx.core.unready(now).is_none();
@@ -74,9 +74,11 @@ impl Service {
         let is_like_own = |report| {
             digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
         };
+        // A state that has delegated its digests may have been wrong for long, so the voters with its build still check it [V7-65].
+        let awaits_check = last_delegated > reproduced && shared.can_be_judged.load(Ordering::Relaxed);
         let gives_none = |member: &MemberId| {
             peers.links.is_earlier_release(*member)
-                || self.report_of(*member).is_some_and(|report| !is_like_own(report))
+                || self.report_of(*member).is_some_and(|report| !is_like_own(report) && !awaits_check)
         };
         // The set cannot agree either while its new members need a first checkpoint to form a majority.
         let is_first_needed = cx.files.current_checkpoint().is_none()
