@@ -174,7 +174,7 @@ fn with_digests(set: &mut Set) -> Result<Survey, String> {
             survey.found.remove(&leader);
             survey.silent.push(format!(
                 "member {leader} is not compared: as primary it leaves slow digests to the others. Run this command with the right to \
-                 administer it, or hand the leadership over"
+                 administer it"
             ));
         }
         let has_all = |after: &Decree| survey.digests().is_some_and(|(decree, _)| decree > *after);
