@@ -19,6 +19,8 @@ use crate::wire::LogRange;
 
 /// The pause after a failed save [HARD-361].
 const SAVE_RETRY: Duration = Duration::from_secs(60);
+/// A secondary gives up its turn to save when its execution has stood still for this long outside of a save.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The randomization of the time until the first checkpoint, and until each later one, in percent [XFER-32].
 const FIRST_CHECKPOINT_PERCENT: u32 = 50;
 const NEXT_CHECKPOINT_PERCENT: u32 = 20;
@@ -58,6 +60,8 @@ pub(super) struct Checkpointing {
     has_turn: bool,
     /// It has used its turn, and has yet to tell the primary. A member that always has a save due would keep the turn for ever.
     gives_turn_back: bool,
+    /// The last executed decree, and when the application was last seen to advance, to save or to have no work.
+    progress: (Decree, Instant),
     /// The oldest save runs beside the execution.
     is_aside: bool,
     /// The saves that the application is working on, in order.
@@ -104,6 +108,7 @@ impl Checkpointing {
             ordered: None,
             has_turn: false,
             gives_turn_back: false,
+            progress: (disk.executed, now),
             is_aside: false,
             saving: VecDeque::new(),
             held_at: None,
@@ -247,7 +252,13 @@ impl Checkpointing {
         let gives_back = std::mem::take(&mut self.gives_turn_back);
         self.has_turn = has_turn && !gives_back;
         let is_due = !gives_back && self.wanted_save(cx.now).is_some_and(|at| at <= cx.passed);
-        cx.settings.takes_turns_to_save() && (is_due || self.is_saving())
+        let is_inside_save = !self.is_aside && self.saving.front().is_some_and(|at| *at <= cx.executed);
+        if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
+            self.progress = (cx.executed, cx.now);
+        }
+        // An application that hangs would keep the turn for ever, and no member could delete its logs.
+        let hangs = cx.now.since(self.progress.1) >= STALL_TIMEOUT;
+        cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
     /// Without a primary nobody begins, so that somebody can stand for election. A request's checkpoint is taken at its decree.

@@ -11,7 +11,7 @@ use crate::engine::{
     SaveRequest,
 };
 use crate::types::Decree;
-use crate::wire::{LogRange, Message, StatusResponse};
+use crate::wire::{Heartbeat, LogRange, Message, Named, StatusResponse};
 
 static LONG: [u8; 600] = [b'x'; 600];
 
@@ -90,6 +90,38 @@ fn checkpoints_are_spaced_by_their_size() {
     assert_eq!(second_save(false, |_| {}), Decree(7));
     assert_eq!(second_save(true, |replica| replica.give(vec![Event::FilesDamaged])), Decree(7));
     assert_eq!(second_save(true, |replica| replica.now = replica.now + Duration::from_secs(121)), Decree(7));
+}
+
+#[test]
+fn a_secondary_keeps_its_turn_during_a_long_save_but_not_while_it_hangs() {
+    let keeps_turn = |disturb: fn(&mut TestReplica)| {
+        let mut replica = small_logs(Parameters { saves_in_turn: true, ..settings(1) });
+        replica.hold_execution = true;
+        (6..=7).for_each(|decree| accept(&mut replica, decree));
+        let heartbeat = Heartbeat {
+            at: replica.now,
+            accepted: Decree(7),
+            chosen: Decree::ZERO,
+            fence: Decree::ZERO,
+            asks_for_lease: false,
+            may_save: true,
+        };
+        replica.receive(2, Named::Heartbeat(header(at(7, 2, 2), 2), heartbeat).into());
+        assert_eq!(saves(&replica)[0].at, Decree(6));
+        accept(&mut replica, 8);
+        disturb(&mut replica);
+        let engine = &mut replica.engine;
+        assert!(engine.checkpoints.on_turn_to_save(&engine.cx, true));
+        engine.cx.now = engine.cx.now + Duration::from_secs(60);
+        engine.checkpoints.on_turn_to_save(&engine.cx, true)
+    };
+    assert!(keeps_turn(|replica| replica.execute(6, false)), "it saves");
+    assert!(!keeps_turn(|_| {}), "it hangs before the save");
+    let hang_after_snapshot = |replica: &mut TestReplica| {
+        replica.execute(6, false);
+        replica.give(vec![Event::SavesAside]);
+    };
+    assert!(!keeps_turn(hang_after_snapshot), "it never reaches the digest that its checkpoint waits for");
 }
 
 /// The next vote has to be durable before the save starts [XFER-34] [PROTO-29].
