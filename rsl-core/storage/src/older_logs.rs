@@ -16,10 +16,18 @@ impl Directory {
     pub fn serve_older_logs(&self, index: &LogIndex) {
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
         let (oldest, copied) = (index.oldest(), listing.copy_marks().max());
-        let names = listing.logs.iter().rev().filter(|name| **name < oldest && Some(**name) > copied);
-        let (mut logs, mut next) = (VecDeque::new(), self.first_vote(oldest));
+        let names = listing.logs.iter().rev().filter(|name| **name < oldest);
+        let (mut logs, mut next) = (VecDeque::<IndexedLog>::new(), self.first_vote(oldest));
         for &name in names {
+            let reached = logs.front().map_or(oldest, |log| log.name);
+            if copied.is_some_and(|copied| reached <= copied.next()) {
+                break;
+            }
             let Some((log, first)) = next.and_then(|next| self.index_log(name, &next)) else { break };
+            // A primary starts no new log for a checkpoint that it copies, so this file has votes on both sides of it.
+            if let Some(copied) = copied.filter(|copied| name <= *copied) {
+                index.serve_after(copied);
+            }
             logs.push_front(log);
             next = Some(first);
         }

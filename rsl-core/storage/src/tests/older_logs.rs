@@ -54,3 +54,13 @@ fn whatever_is_in_doubt_ends_the_older_logs() {
     disk.put(&path("19.copied"), &[]);
     assert_eq!(served(&disk).first_served(), Some(Decree(20)), "a copied checkpoint");
 }
+
+/// An earlier build of a service can only catch up from that checkpoint [V7-63].
+#[test]
+fn a_log_is_served_from_a_copied_checkpoint_in_its_middle() {
+    let disk = four_logs();
+    disk.put(&path("14.copied"), &[]);
+    let index = served(&disk);
+    assert_eq!(index.first_served(), Some(Decree(15)));
+    assert_eq!([9, 14, 15].map(|decree| index.segments(Decree(decree)).len()), [0, 0, 3]);
+}
