@@ -225,7 +225,7 @@ impl<'a> Scratch<'a> {
 pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
 /// As many bytes of a state as that mark has.
-fn beginning(state: CheckpointReader) -> Vec<u8> {
+pub(super) fn beginning(state: CheckpointReader) -> Vec<u8> {
     let mut bytes = Vec::new();
     // A state that cannot be read has no mark.
     let _ = state.take(SAVED_BY.len() as u64 + 4).read_to_end(&mut bytes);

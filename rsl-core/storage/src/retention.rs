@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checkpoint_reader::CheckpointReader;
+use super::checkpoint_writer::{SAVED_BY, beginning};
 use super::directory::{Directory, Listing};
 use super::disk::Disk;
 use crate::format::{FileName, copy_mark};
@@ -153,14 +154,16 @@ impl Directory {
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
         let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
         let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
-        let is_intact = |decree: &Decree| {
-            let reader = CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
-            reader.is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
+        let is_usable = |decree: &Decree| {
+            let open = || CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
+            // This may be the start of an earlier build, which refuses all that was saved during an upgrade [V7-63].
+            open().is_ok_and(|state| !beginning(state).starts_with(SAVED_BY))
+                && open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
         };
         let checkpoints = Listing::read(&**disk, path).unwrap_or_default().checkpoints;
         if checkpoints.len() > 1 {
-            let mut intact = checkpoints.into_iter().rev().filter(is_intact);
-            let (newest, second) = (intact.next(), intact.next());
+            let mut usable = checkpoints.into_iter().rev().filter(is_usable);
+            let (newest, second) = (usable.next(), usable.next());
             // Without a second one, a start may need every log.
             directory.make_room(wanted, second.or(newest), second.map_or(Decree::ZERO, Decree::next));
         }

@@ -45,3 +45,16 @@ fn before_a_start_two_intact_checkpoints_stay() {
     assert_eq!(left(u64::MAX, &["30.codex"]), "10.codex 11.log 20.codex 21.log 30.codex 31.log");
     assert_eq!(left(u64::MAX, &["10.codex", "30.codex"]), "1.log 11.log 20.codex 21.log 30.codex 31.log");
 }
+
+/// [V7-63]
+#[test]
+fn before_a_start_the_checkpoint_of_an_earlier_build_stays() {
+    let disk = nearly_full(1 << 20);
+    let state = [&SAVED_BY[..], &2_u32.to_le_bytes()[..]].concat();
+    for decree in [33, 36] {
+        checkpoint(&disk, decree, vote_of(ProtocolVersion::V4, decree + 1, 1), ballot(1), &state);
+    }
+    disk.leave_free(0);
+    Directory::make_room_to_start(&(Arc::new(disk.clone()) as _), &root(), u64::MAX);
+    assert_eq!(names(&disk).join(" "), "20.codex 21.log 30.codex 31.log 33.codex 36.codex");
+}
