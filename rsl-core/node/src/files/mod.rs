@@ -69,6 +69,8 @@ pub struct Files {
     way_back: Mutex<Option<way_back::WayBack>>,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
+    /// The checkpoints in which the last check has found damage.
+    damaged_checkpoints: Mutex<Vec<Decree>>,
     /// The newest contents for the identity file, and a lock for writing it, so that older contents never overwrite newer ones.
     identity: (Mutex<Option<DirectoryRecord>>, Mutex<()>),
 }
@@ -179,6 +181,7 @@ impl Files {
             chain: Mutex::default(),
             way_back: Mutex::default(),
             scrubbing: Mutex::default(),
+            damaged_checkpoints: Mutex::default(),
             identity: Default::default(),
         }
     }

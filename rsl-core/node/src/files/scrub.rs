@@ -77,11 +77,16 @@ impl Files {
             note(path, found);
         }
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
+        let mut damaged_checkpoints = Vec::new();
         for decree in listing.checkpoints {
             let path = self.checkpoint_path(decree);
             let found = self.check_checkpoint(is_running, decree);
+            if found.is_err() {
+                damaged_checkpoints.push(decree);
+            }
             note(path, found);
         }
+        *self.damaged_checkpoints.lock() = damaged_checkpoints;
         damaged
     }
 

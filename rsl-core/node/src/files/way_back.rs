@@ -45,6 +45,18 @@ impl Files {
         self.set_way_back(None);
     }
 
+    /// Stops offering files that somebody has deleted. A member that needs them would never turn to the newest checkpoint.
+    pub(super) fn check_way_back(&self) {
+        if self.offered().is_none() {
+            return;
+        }
+        self.forget_deleted_logs();
+        let name = self.way_back_checkpoint().map(FileName::Checkpoint);
+        if name.is_some_and(|name| self.directory.has_lost(&name.to_string(), 0)) {
+            self.find_way_back();
+        }
+    }
+
     fn set_way_back(&self, checkpoint: Option<CheckpointInfo>) {
         if let Some(known) = &mut *self.way_back.lock() {
             known.checkpoint = checkpoint;
@@ -55,13 +67,158 @@ impl Files {
         Some((*self.way_back.lock())?.checkpoint?.decree)
     }
 
-    /// What other members are offered in place of the newest checkpoint. `None` if the logs do not lead on from any earlier state.
+    /// What other members are offered in place of the newest checkpoint. `None` if the logs do not lead on from an intact earlier state.
     pub(crate) fn offered(&self) -> Option<LogRange> {
         let CheckpointInfo { decree, size } =
             (*self.way_back.lock())?.checkpoint.unwrap_or(CheckpointInfo { decree: Decree::ZERO, size: 0 });
+        if self.damaged_checkpoints.lock().contains(&decree) {
+            return None;
+        }
         let first = self.index.first_served().filter(|first| *first <= decree.next())?;
         // Older logs may hold votes that were never chosen.
         let min_decree_in_log = if decree == Decree::ZERO { first } else { decree.next() };
         Some(LogRange { min_decree_in_log, checkpointed_decree: decree, checkpoint_size: size })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::Ipv4Addr;
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use rsl_core_protocol::format::Record;
+    use rsl_core_protocol::types::{Ballot, Configuration, MemberId, MemberSet, Node, ProtocolVersion};
+    use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+    use rsl_core_storage::{
+        CheckpointWriter, Directory, MemDisk, NewCheckpoint, RestoreSettings, RestoreTarget, Retention,
+        SAVED_BY, SaveAnswer, restore,
+    };
+
+    use super::*;
+    use crate::files::{FileSettings, StoppedTimer, look};
+    use crate::shared::{Admission, CallbackLock, NodeState};
+
+    /// The checkpoints that the builds of versions 1 and 2 have saved.
+    const EARLIER: Decree = Decree(3);
+    const NEWER: Decree = Decree(6);
+
+    /// A build of this version.
+    struct Build(u32);
+
+    impl RestoreTarget for Build {
+        fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
+            state.is_none_or(|state| saved_by(state).unwrap() <= self.0)
+        }
+
+        fn execute(&mut self, _: &Vote) -> bool {
+            false
+        }
+
+        fn reconfigured(&mut self, _: &Configuration) {}
+
+        fn save(&mut self, _: &mut dyn Write) -> SaveAnswer {
+            SaveAnswer::Refused
+        }
+    }
+
+    /// Starts a build on both checkpoints and one log, in a set of version 1.
+    fn start(mut build: Build) -> (MemDisk, Files) {
+        let (path, member, version) = (Path::new("/data"), MemberId::from_number(1), ProtocolVersion::V4);
+        let disk = MemDisk::with_directory(path);
+        let promised = Ballot::new(1, member);
+        let vote = |decree: Decree| {
+            Vote::new(Header::new(version, member, decree, 1, promised), &VoteContent::default()).unwrap()
+        };
+        let mut log = Vec::new();
+        for decree in 0..10 {
+            Record::Vote(vote(Decree(decree))).append_to(&mut log).unwrap();
+        }
+        disk.put(&path.join("0.log"), &log);
+        let directory = Directory::open(Arc::new(disk.clone()), path).unwrap();
+        let node = Node {
+            id: member,
+            ip: Ipv4Addr::LOCALHOST,
+            rsl_port: 4000,
+            learn_port: 0,
+            app_port: 0,
+            host_name: "host".into(),
+        };
+        let members = Arc::new(MemberSet { nodes: vec![node], ..MemberSet::default() });
+        let marked = [&SAVED_BY[..], &2_u32.to_le_bytes()[..]].concat();
+        for (executed, state) in [(EARLIER, b"an earlier state".to_vec()), (NEWER, marked)] {
+            let configuration =
+                Configuration { number: 1, initial_decree: Decree(1), members: Arc::clone(&members) };
+            let next_vote = vote(executed.next());
+            let new = NewCheckpoint {
+                member,
+                version,
+                executed,
+                next_vote,
+                promised,
+                configuration,
+                state_saved: true,
+            };
+            let mut writer = CheckpointWriter::new(&directory, new).unwrap();
+            writer.write_all(&state).unwrap();
+            writer.finish().unwrap();
+        }
+        let retention = Retention::default();
+        let settings = RestoreSettings {
+            member,
+            version,
+            initial_members: Some(members),
+            retention,
+            refuse_damaged_tail: false,
+            zeroes_ahead: 0,
+        };
+        let restored = restore(&directory, &settings, &mut build).unwrap();
+        let index = Arc::clone(restored.log.index());
+        directory.serve_older_logs(&index);
+        let settings = FileSettings {
+            retention,
+            member,
+            max_header: 0,
+            alert_size: 0,
+            alert_space: 0,
+            checkpoint_rate: 0,
+            reserve: 0,
+        };
+        let loaded = restored.recovered.checkpoint.map(|info| info.decree);
+        let files = Files::new(directory, index, settings, loaded, Arc::new(StoppedTimer));
+        files.keep_way_back((build.0 > 1).then_some(1));
+        files.find_way_back();
+        (disk, files)
+    }
+
+    /// Deletes a file, and returns what the next check misses.
+    fn delete(files: &Files, name: FileName) -> Vec<FileName> {
+        files.directory.disk().remove(&files.directory.file(name)).unwrap();
+        look(files, &NodeState::new(Admission::new(1, 1), 0, CallbackLock::default())).lost
+    }
+
+    fn offered(files: &Files) -> Option<Decree> {
+        files.offered().map(|range| range.checkpointed_decree)
+    }
+
+    /// [V7-63]
+    #[test]
+    fn a_deleted_checkpoint_is_not_offered() {
+        let (_, files) = start(Build(2));
+        assert_eq!(offered(&files), Some(EARLIER));
+        assert!(delete(&files, FileName::Checkpoint(EARLIER)).is_empty());
+        assert_eq!(offered(&files), Some(Decree::ZERO), "the log has the whole history");
+    }
+
+    /// [V7-63]
+    #[test]
+    fn a_damaged_checkpoint_is_not_offered() {
+        let (disk, files) = start(Build(2));
+        assert!(!files.scrub(&|| true));
+        assert_eq!(offered(&files), Some(EARLIER));
+        disk.put(&files.checkpoint_path(EARLIER), b"damaged");
+        assert!(files.scrub(&|| true));
+        assert_eq!(offered(&files), None);
     }
 }
