@@ -56,6 +56,8 @@ pub struct Files {
     log_time: Arc<LogTime>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
+    /// The checkpoints after the one that the start has loaded. A restart would skip them too.
+    skipped: Vec<Decree>,
     /// For the metrics.
     checkpoints: Mutex<Checkpoints>,
     /// The caller of the start names the members, so a restart does not need a checkpoint to know them.
@@ -159,8 +161,12 @@ impl Files {
         checkpoint: Option<Decree>,
         timer: Arc<dyn Timer>,
     ) -> Files {
+        let listing = checkpoint
+            .and_then(|_| Listing::read(&**directory.disk(), directory.path()).ok())
+            .unwrap_or_default();
+        let skipped =
+            listing.checkpoints.iter().copied().filter(|decree| Some(*decree) > checkpoint).collect();
         let newest = checkpoint.and_then(|decree| {
-            let listing = Listing::read(&**directory.disk(), directory.path()).ok()?;
             let name = FileName::Checkpoint(decree);
             Some((decree, listing.size(name), UNIX_EPOCH.checked_add(listing.modified(name)?)?))
         });
@@ -174,6 +180,7 @@ impl Files {
             timer,
             log_time: Arc::default(),
             checkpoint,
+            skipped,
             checkpoints,
             has_members: false,
             has_other_list: false,

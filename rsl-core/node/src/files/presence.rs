@@ -58,7 +58,8 @@ impl Files {
         let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         // A clean-up may have deleted the files because a newer checkpoint is about to become the current one.
-        let is_replaced = listing.checkpoints.last() > Some(&own);
+        let is_replaced =
+            listing.checkpoints.iter().any(|later| *later > own && !self.skipped.contains(later));
         if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
     }
 

@@ -221,4 +221,13 @@ mod tests {
         assert!(files.scrub(&|| true));
         assert_eq!(offered(&files), None);
     }
+
+    /// [HARD-399]
+    #[test]
+    fn the_checkpoint_of_a_withdrawn_build_replaces_no_deleted_file() {
+        let (_, files) = start(Build(1));
+        let (checkpoint, log) = (FileName::Checkpoint(EARLIER), FileName::Log(Decree::ZERO));
+        assert_eq!(delete(&files, log), [log]);
+        assert_eq!(delete(&files, checkpoint), [checkpoint, log]);
+    }
 }
