@@ -45,6 +45,19 @@ fn recover(words: &[&str]) -> (Output, String) {
     (output, text)
 }
 
+/// [V7-63]
+#[test]
+fn recover_names_a_checkpoint_that_the_earlier_build_would_refuse() {
+    let base = tempfile::tempdir().unwrap();
+    let survivor = base.path().join("1");
+    copy(Path::new("../rsl-core/tests/directories/upgrading"), &survivor);
+    let (_, text) = recover(&[survivor.to_str().unwrap()]);
+    assert!(text.contains("14.codex was saved during an upgrade"), "{text}");
+    std::fs::remove_file(survivor.join("14.codex")).unwrap();
+    let (output, text) = recover(&[survivor.to_str().unwrap()]);
+    assert!(output.status.success() && !text.contains("during an upgrade"), "{text}");
+}
+
 #[test]
 fn a_new_set_goes_on_from_the_member_that_is_left() {
     let base = tempfile::tempdir().unwrap();

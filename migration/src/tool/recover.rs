@@ -8,10 +8,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rsl_core::format::{PROGRESS_FILE, Progress, Promise};
+use rsl_core::format::{FileName, PROGRESS_FILE, Progress, Promise};
+use rsl_core::node::replicated::saved_by;
 use rsl_core::replica::make_private;
 use rsl_core::storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
-use rsl_core::storage::{Disk, PlannedStart, Survivor, ToolDisk};
+use rsl_core::storage::{CheckpointReader, Disk, PlannedStart, Survivor, ToolDisk};
 use rsl_core::types::{Decree, Node};
 
 use crate::common::output;
@@ -103,6 +104,7 @@ impl Args {
                 best.path().display()
             ));
         }
+        warn_about_newer_build(best);
         let (Some(List(nodes)), Some(into)) = (&self.members, &self.into) else {
             output::print_line("Nothing was written: --members and --into make the new set.");
             return Ok(true);
@@ -134,6 +136,22 @@ impl Args {
                 ));
             }
         }
+    }
+}
+
+/// Warns if the new set would begin with a checkpoint that the service's earlier build refuses. The files do not show whether the operator
+/// has gone back to that build [V7-63].
+fn warn_about_newer_build(survivor: &Survivor) {
+    let Some(checkpoint) = survivor.start().checkpoint else { return };
+    let path = survivor.path().join(FileName::Checkpoint(checkpoint.decree).to_string());
+    if let Ok(mut state) = CheckpointReader::open(&ToolDisk::InPlace, &path)
+        && let Ok(version @ 1..) = saved_by(&mut state)
+    {
+        output::print_line(format_args!(
+            "Warning: {} was saved during an upgrade of the service, so the new members need a build of version {version} or later. To \
+             run the earlier build, recover from a copy of the directory without that file.",
+            path.display()
+        ));
     }
 }
 

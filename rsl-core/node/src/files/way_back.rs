@@ -97,8 +97,8 @@ mod tests {
     };
 
     use super::*;
-    use crate::files::{FileSettings, StoppedTimer, look};
-    use crate::shared::{Admission, CallbackLock, NodeState};
+    use crate::files::{FileSettings, StoppedTimer, check_directory};
+    use crate::shared::{CallbackLock, NodeState, RequestQueue};
 
     /// The checkpoints that the builds of versions 1 and 2 have saved.
     const EARLIER: Decree = Decree(3);
@@ -195,7 +195,7 @@ mod tests {
     /// Deletes a file, and returns what the next check misses.
     fn delete(files: &Files, name: FileName) -> Vec<FileName> {
         files.directory.disk().remove(&files.directory.file(name)).unwrap();
-        look(files, &NodeState::new(Admission::new(1, 1), 0, CallbackLock::default())).lost
+        check_directory(files, &NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default())).lost
     }
 
     fn offered(files: &Files) -> Option<Decree> {

@@ -52,7 +52,7 @@ pub use proof::Objects;
 pub use recent::{AppliedDecree, Recent};
 pub use request::{BadRequest, Key, Kind, Request, RequestId, TIMEKEEPING, Time};
 pub use rsl_core_protocol::types::CommandPosition as Position;
-pub(crate) use rules::saved_by;
+pub use rules::saved_by;
 pub use rules::{Rules, load_head};
 pub use state::State;
 #[doc(hidden)] // The name in release 1.1.0.

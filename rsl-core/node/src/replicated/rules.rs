@@ -82,7 +82,7 @@ pub(super) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules
 }
 
 /// The version of the build that has saved a state before the set had that version. Otherwise 0.
-pub(crate) fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
+pub fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
     let mut first = Vec::new();
     from.take(SAVED_BY.len() as u64).read_to_end(&mut first)?;
     if first == SAVED_BY { from.read_u32::<LE>() } else { Ok(0) }
