@@ -1,4 +1,4 @@
-//! The procedures of an acceptor: accept a vote, promise a ballot, log both, and pass what is chosen.
+//! The procedures of an acceptor: accept a vote, promise a ballot, log both, and hand the chosen votes to the application.
 
 use super::acceptor::{PositiveAnswer, can_outbid};
 use super::claims::{Claim, Subject};
@@ -52,7 +52,8 @@ impl Engine {
             } else if place == Place::Next {
                 if position.is_same(&current) && !vote.same_value(&self.cx.accepted) {
                     if position.ballot < self.cx.promised {
-                        // The accepted vote may be a synthetic one, with the value of a later primary [XFER-16].
+                        // The accepted vote may be synthetic (a filler that this replica made while catching up), and hold the value of a
+                        // later primary [XFER-16].
                         self.out.answer_not_accepted(&self.cx, &from, self.acceptor.payload());
                     } else {
                         // The sender has proposed two values under one ballot [DEC-21].
@@ -95,9 +96,8 @@ impl Engine {
         }
     }
 
-    /// Whether the replica has to wait for its log before it accepts or proposes another vote. Otherwise the waiting
-    /// records would fill the memory, or a due checkpoint would wait for ever for the vote after its state to become
-    /// durable [XFER-34].
+    /// Whether the replica has to wait for its log before it accepts or proposes another vote. Otherwise the waiting records would fill the
+    /// memory, or a due checkpoint would never start, because it needs the vote that follows its state to be durable [XFER-34].
     pub(super) fn has_log_backlog(&self) -> bool {
         self.cx.log.pending_len() > self.cx.settings.max_cache_len
             || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
@@ -152,9 +152,9 @@ impl Engine {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // A candidate that is not ahead of this replica has found a majority without the source of this replica's
-            // transfer, so the replica gives that source up. If the members waited for a silent source one after
-            // another, no majority would ever be free to elect a primary [XFER-53].
+            // If the candidate is not ahead of this replica, it has found a majority without the member that this replica fetches from. So
+            // this replica abandons the transfer. If the members waited for a silent source one after another, no majority would ever be
+            // free to elect a primary [XFER-53].
             let is_level = position.decree <= decree && position.ballot > self.cx.promised;
             if is_level
                 && !self.must_relearn()
@@ -197,8 +197,8 @@ impl Engine {
             self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
         let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
         let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
-        // As in the legacy library, a primary steps down at the first refusal of a vote in flight. It does not with
-        // fast fail-over, where the pre-vote might keep every other member from taking its place.
+        // As in the legacy library, a primary steps down at the first refusal of a vote in flight. With fast fail-over the primary stays,
+        // because the pre-vote might keep every other member from taking its place.
         let gives_way = !is_late
             && !self.cx.settings.fast_failover
             && !self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal);
@@ -230,7 +230,7 @@ impl Engine {
         if position.decree > self.cx.accepted.decree() {
             self.initialize();
         } else {
-            // Promises the ballot to its owner, as if its Prepare had arrived, in the version of the message
+            // Promises the ballot to its owner, as if the owner's Prepare had arrived. The record uses the refusal's protocol version
             // [WIRE-108].
             let header = Header { decree: self.cx.accepted.decree(), checksum: 0, payload: 0, ..*header };
             self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
@@ -272,8 +272,8 @@ impl Engine {
         }
     }
 
-    /// LOGV: appends a vote to the log, unless it is the accepted one again. Returns the number of the append
-    /// that holds it [PROTO-67].
+    /// LOGV: appends a vote to the log, unless it repeats the accepted vote. Returns the number of the append that holds the vote
+    /// [PROTO-67].
     pub(super) fn log_vote(&mut self, vote: Vote, received_at: Option<Instant>) -> AppendSeq {
         let current = self.cx.accepted.position();
         if vote.position() == current {
@@ -307,8 +307,8 @@ impl Engine {
         seq
     }
 
-    /// Starts a new log file with the vote for `decree` if the current file is full or a checkpoint is due.
-    /// Returns its name [XFER-28] [STOR-23].
+    /// Starts a new log file with the vote for `decree` if the current file is full or a checkpoint is due. Returns the new file's name
+    /// [XFER-28] [STOR-23].
     fn start_log_if_due(&mut self, decree: Decree, accepted: Decree) -> Option<Decree> {
         if !self.checkpoints.new_log_is_due(&self.cx, decree, accepted) {
             return None;
@@ -375,9 +375,8 @@ impl Engine {
         }
     }
 
-    /// Passes the votes of a secondary that its primary has reported as chosen. A vote that ends a configuration or a
-    /// leadership does not pass here. The newest vote also waits while a checkpoint is due, because the checkpoint
-    /// needs a vote after its state.
+    /// Passes the votes of a secondary that its primary has reported as chosen. A vote that ends a configuration or a leadership does not
+    /// pass here. The newest vote also waits while a checkpoint is due, because the checkpoint needs the vote that follows the saved state.
     pub(super) fn pass_chosen(&mut self) {
         let position = self.cx.accepted.position();
         let Some(chosen) = self.window.chosen_under(position.ballot) else {

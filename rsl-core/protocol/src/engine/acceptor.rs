@@ -35,7 +35,7 @@ pub(super) enum PositiveAnswer {
 /// What the acceptor keeps beside the accepted vote and the promise.
 #[derive(Debug)]
 pub(super) struct Acceptor {
-    /// When `accepted` was received or proposed; `None` if a restart found it in the log.
+    /// When `accepted` was received or proposed; `None` if it was read from the log at startup.
     received_at: Option<Instant>,
     /// When this replica last acknowledged a vote of this configuration.
     acknowledged_at: Option<Instant>,
@@ -44,9 +44,9 @@ pub(super) struct Acceptor {
     /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
     highest_seen: Ballot,
     cache: VoteCache,
-    /// The application's number in the next VoteAccepted messages.
+    /// The number that the application attaches to the next VoteAccepted messages.
     vote_payload: u64,
-    /// Whether to answer votes and Prepares positively, if the settings replace the question by this flag.
+    /// Whether to answer votes and Prepares positively. With `use_global_accept_flag`, this flag decides, and the application is not asked.
     accept_messages: bool,
     /// Positive answers that wait for the application's consent.
     questions: BTreeMap<QuestionId, PositiveAnswer>,
@@ -186,7 +186,7 @@ impl Acceptor {
         false
     }
 
-    /// The application has said whether an answer may leave. Returns true if an election has to follow.
+    /// The application has said whether an answer may be sent. Returns true if an election has to follow.
     pub(super) fn on_consent(
         &mut self,
         cx: &Context,
@@ -202,8 +202,8 @@ impl Acceptor {
     fn deliver(&mut self, cx: &Context, out: &mut Emitter, answer: PositiveAnswer) -> bool {
         match answer {
             PositiveAnswer::Vote { to, vote, relinquish } => {
-                // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. If it is linked, that also
-                // acknowledges those before it [V7-13].
+                // Only the newest vote under the promised ballot is acknowledged [PROTO-16]. The acknowledgement of a linked vote also
+                // covers the earlier votes [V7-13].
                 let current = cx.accepted.position();
                 let is_held = current == vote || (cx.accepted.is_linked() && current.ballot == vote.ballot);
                 if is_held && cx.promised == vote.ballot {
@@ -244,8 +244,8 @@ impl Acceptor {
         holds
     }
 
-    /// Why no acknowledgement has left this replica lately. `None` if it acknowledges votes and its log does not hold
-    /// them back.
+    /// Why this replica has sent no acknowledgement lately. `None` if it acknowledges votes and its log does not delay the
+    /// acknowledgements.
     pub(super) fn silence(&self, cx: &Context, now: Instant) -> Option<Unready> {
         let is_recent = |at: Instant| now.since(at) < cx.lately();
         if cx.log.first_pending().is_some_and(|(_, since)| !is_recent(since)) {

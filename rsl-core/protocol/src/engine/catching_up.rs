@@ -1,4 +1,4 @@
-//! The procedures that fetch votes and checkpoints, and that drop the log files which nobody needs.
+//! The procedures that fetch votes and checkpoints from other members, and that drop the log files which nobody needs.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Engine {
             Role::Initializing => {
                 self.learner.note_answer(&self.cx, learn, &response);
                 let newest = self.cx.newest_in(&header);
-                // A member that has stopped for a difference is inactive, and lets nobody fetch its log.
+                // A member that has stopped because it diverged from the majority is inactive, and lets nobody fetch its log.
                 let is_ahead =
                     response.state != Role::Inactive as u32 && self.window.is_ahead(&self.cx, &newest);
                 self.admission.note_position(&self.cx, header.member, is_ahead.then_some(newest));
@@ -177,7 +177,8 @@ impl Engine {
                     Ok(taken) if taken.is_empty() => Learned::Continue,
                     Ok(taken) => {
                         taken.into_iter().for_each(|vote| self.accept(vote, None));
-                        // The cached votes have to wait until the directory may vote, so the transfer continues.
+                        // The data directory may be incomplete. The cached votes have to wait until the replica may vote, so the transfer
+                        // continues.
                         if self.must_relearn() {
                             Learned::Continue
                         } else {

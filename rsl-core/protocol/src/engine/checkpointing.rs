@@ -19,7 +19,7 @@ use crate::wire::LogRange;
 
 /// The pause after a failed save [HARD-361].
 const SAVE_RETRY: Duration = Duration::from_secs(60);
-/// A secondary gives up its turn to save when its execution has stood still for this long outside of a save.
+/// A secondary gives up its turn to save a checkpoint when its execution has made no progress for this long outside of a save.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The randomization of the time until the first checkpoint, and until each later one, in percent [XFER-32].
 const FIRST_CHECKPOINT_PERCENT: u32 = 50;
@@ -37,7 +37,7 @@ const MAX_LOGS: usize = 10;
 struct PendingSave {
     /// Save the state after this decree or a later one.
     at: Decree,
-    /// The application requested it. An election does not cancel it [XFER-40].
+    /// The application requested this checkpoint, so an election does not cancel it [XFER-40].
     requested: bool,
 }
 
@@ -46,7 +46,7 @@ struct PendingSave {
 pub(super) struct Checkpointing {
     /// The newest usable checkpoint (CK in the specification).
     current: Option<CheckpointInfo>,
-    /// What the other members are told in place of that [V7-63].
+    /// The checkpoint and log range that this replica offers to the other members in place of `current` [V7-63].
     offered: Option<LogRange>,
     /// As primary, this replica saves its checkpoints instead of copying them [V7-63].
     saves_itself: bool,
@@ -54,27 +54,28 @@ pub(super) struct Checkpointing {
     allowed: bool,
     /// The save that is due, if any.
     pending: Option<PendingSave>,
-    /// An operator wants a checkpoint of this decree or a later one, saved here.
+    /// An operator has ordered this replica to save a checkpoint of this decree or a later one.
     ordered: Option<Decree>,
     /// The primary has said that it is this secondary's turn to save.
     has_turn: bool,
-    /// It has used its turn, and has yet to tell the primary. A member that always has a save due would keep the turn for ever.
+    /// This secondary has used its turn to save, and has yet to tell the primary. Otherwise a member that always has a save due would keep
+    /// the turn for ever.
     gives_turn_back: bool,
     /// The last executed decree, and when the application was last seen to advance, to save or to have no work.
     progress: (Decree, Instant),
-    /// The oldest save runs beside the execution.
+    /// The oldest save runs in the background, while the application continues to execute.
     is_aside: bool,
     /// The saves that the application is working on, in order.
     saving: VecDeque<Decree>,
     /// The application has executed this decree, and waits for `Save` or `Release`.
     held_at: Option<Decree>,
-    /// After a failed save: no other one before this time.
+    /// After a failed save, no other save starts before this time.
     retry_at: Option<Instant>,
     /// This primary wants to copy a checkpoint of this decree or a later one from a secondary.
     copy_at: Option<Decree>,
     /// When to ask the secondaries for a checkpoint to copy (Tcp in the specification).
     query_at: Option<Instant>,
-    /// The transfer that copies it.
+    /// The transfer that copies the checkpoint for `copy_at`.
     copying: Option<FetchId>,
     /// The number of failed copies in a row.
     copy_failures: u32,
@@ -129,12 +130,12 @@ impl Checkpointing {
         self.current.map_or((Decree::ZERO, 0), |checkpoint| (checkpoint.decree, checkpoint.size))
     }
 
-    /// Whether there is one. The first member set makes one without state.
+    /// Whether this replica has a checkpoint. The checkpoint that stores the first member set counts, although it has no application state.
     pub(super) const fn exists(&self) -> bool {
         self.current.is_some()
     }
 
-    /// An operator wants a checkpoint of this decree or a later one. It has no effect on those that become due by themselves.
+    /// An operator wants a checkpoint of this decree or a later one. The order does not affect automatic checkpoints.
     pub(super) fn want(&mut self, at: Decree) {
         if self.current().0 < at && self.allowed {
             self.ordered = Some(at);
@@ -168,7 +169,7 @@ impl Checkpointing {
         self.saving.len() > usize::from(self.is_aside)
     }
 
-    /// Adopts checkpoint 0, which persists the first member set. Its size is unknown in this run [XFER-8].
+    /// Adopts checkpoint 0, which persists the first member set. Its size is unknown until the replica restarts [XFER-8].
     pub(super) fn install_first(&mut self) {
         self.current.get_or_insert(CheckpointInfo { decree: Decree::ZERO, size: 0 });
     }
@@ -178,7 +179,7 @@ impl Checkpointing {
         self.pending.take_if(|pending| !pending.requested);
     }
 
-    /// A request asked for a checkpoint after `decree`. The application waits there [XFER-35].
+    /// A request asked for a checkpoint after `decree`. The application pauses after that decree [XFER-35].
     pub(super) fn request_at(&mut self, decree: Decree) {
         self.pending = Some(PendingSave { at: decree, requested: true });
         self.held_at = Some(decree);
@@ -223,7 +224,8 @@ impl Checkpointing {
         }
     }
 
-    /// A checkpoint of a state on disk is of use only where it was saved, so such a primary saves its own.
+    /// Whether this primary copies checkpoints instead of saving them. If the application keeps its state on disk, a checkpoint is useful
+    /// only to the member that saved it, so the primary saves its own.
     fn copies_checkpoints(&self, cx: &Context) -> bool {
         cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state && !self.saves_itself
     }
@@ -232,7 +234,7 @@ impl Checkpointing {
     /// save. Any other replica saves its own.
     pub(super) fn want_copy(&mut self, cx: &Context, at: Decree) {
         if self.copies_checkpoints(cx) {
-            // A new member may be waiting for the first one.
+            // A new member may be waiting for the first checkpoint.
             if !self.exists() {
                 self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
             }
@@ -247,7 +249,8 @@ impl Checkpointing {
         self.is_aside = true;
     }
 
-    /// Takes the word of a heartbeat. Returns whether this replica saves a checkpoint, or would if it were its turn.
+    /// Records whether a heartbeat gives this replica the turn to save. Returns whether this replica is saving a checkpoint, or would if it
+    /// were its turn.
     pub(super) fn on_turn_to_save(&mut self, cx: &Context, has_turn: bool) -> bool {
         let gives_back = std::mem::take(&mut self.gives_turn_back);
         self.has_turn = has_turn && !gives_back;
@@ -256,15 +259,16 @@ impl Checkpointing {
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
             self.progress = (cx.executed, cx.now);
         }
-        // An application that hangs would keep the turn for ever, and no member could delete its logs.
+        // A member whose application hangs would keep the turn to save for ever, and no member could delete its logs.
         let hangs = cx.now.since(self.progress.1) >= STALL_TIMEOUT;
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
-    /// Without a primary nobody begins, so that somebody can stand for election. A request's checkpoint is taken at its decree.
+    /// Whether a save has to wait until the primary gives this member its turn. Without a primary no member begins a save, so that some
+    /// member can start an election. A checkpoint that a request asked for does not wait, because it is taken at that request's decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
-        // No election may be possible before a new member has copied the first checkpoint.
+        // The first checkpoint does not wait, because an election may be impossible until a new member has copied it.
         let is_first = !self.exists() && self.ordered.is_some() && cx.role != Role::Secondary;
         let is_free = cx.role == Role::Primary
             || is_first
@@ -273,12 +277,13 @@ impl Checkpointing {
         cx.settings.takes_turns_to_save() && !has_turn && !is_free && self.held_at.is_none()
     }
 
-    /// Whether something here waits for a further vote, even an empty one.
+    /// Whether a checkpoint or a new log file waits for a further vote, even an empty one.
     pub(super) fn needs_vote(&self, cx: &Context, subscription: &Subscription) -> bool {
         let by_time = !cx.settings.max_checkpoint_interval.is_zero();
         let saves =
             self.wanted_save(cx.now).is_some() && !self.is_saving() && !self.waits_for_turn(cx, subscription);
-        // Uncommitted votes of an earlier term may have given the file a name that the next vote does not reach.
+        // A log file is named after a decree. Uncommitted votes of an earlier term may have given the current file so high a name that the
+        // next vote cannot start a new file.
         by_time || saves || (cx.log.is_full() && cx.log.may_start(cx.accepted.decree().next()))
     }
 
@@ -290,7 +295,8 @@ impl Checkpointing {
         if !decree.follows(accepted) || !cx.log.may_start(decree) || !(cx.log.is_full() || by_time) {
             return false;
         }
-        // A restart would not serve decree 0 any more, and a legacy member that is still there could not learn [HARD-397].
+        // Decree 1 never starts a file. Otherwise this replica would no longer serve decree 0 after a restart, and a legacy member that is
+        // still at decree 0 could not catch up [HARD-397].
         decree != Decree(1)
     }
 
@@ -298,8 +304,8 @@ impl Checkpointing {
         self.free_space = bytes;
     }
 
-    /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint. Only a disk with room for the next
-    /// checkpoint and a longer log may wait [V7-64].
+    /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint. The checkpoint is postponed only if
+    /// the disk has room for it and for a longer log [V7-64].
     fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
         let (decree, size) = self.current();
         cx.settings.spaces_checkpoints
@@ -332,8 +338,8 @@ impl Checkpointing {
         }
     }
 
-    /// Tells the application to save the pending checkpoint, as soon as the vote after its state is durable
-    /// here [XFER-33] [XFER-34]. If its present state is not to be saved, lets an application that waits continue.
+    /// Tells the application to save the pending checkpoint, as soon as the vote that follows the saved state is durable here [XFER-33]
+    /// [XFER-34]. Releases a paused application if its present state is not to be saved.
     pub(super) fn request_save(
         &mut self,
         cx: &Context,
@@ -346,8 +352,8 @@ impl Checkpointing {
             return;
         }
         let wanted = self.wanted_save(cx.now);
-        // The application has to continue before it can save a later state. It has continued already if a save of this very decree
-        // has crossed its request.
+        // The application has to continue before it can save a later state. If a save of this very decree was ordered while the
+        // application's request was on its way, the application has continued already.
         let is_over = |held: &mut Decree| wanted.is_none_or(|at| at > *held) || self.saving.contains(held);
         if let Some(decree) = self.held_at.take_if(is_over) {
             out.apply(Apply::Release { decree });
@@ -414,7 +420,7 @@ impl Checkpointing {
         None
     }
 
-    /// Takes a durable checkpoint as the current one, unless that is newer.
+    /// Takes a durable checkpoint as the current one, unless the current checkpoint is newer.
     pub(super) fn adopt(&mut self, cx: &Context, prng: &mut Prng, checkpoint: CheckpointInfo) {
         if self.current.is_none_or(|current| checkpoint.decree > current.decree) {
             self.current = Some(checkpoint);
@@ -423,7 +429,8 @@ impl Checkpointing {
         self.ordered.take_if(|at| *at <= checkpoint.decree);
     }
 
-    /// Ends the pause after a failed save, and runs the timer Tcp: a primary asks the others for a checkpoint to copy [PROTO-176].
+    /// Ends the pause after a failed save, and runs the query timer (Tcp in the specification), on which a primary asks the others for a
+    /// checkpoint to copy [PROTO-176].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         // The save may have to wait for something else. A deadline in the past would keep the loop busy until then.
         self.retry_at.take_if(|at| *at <= cx.now);

@@ -1,9 +1,9 @@
-//! How far the engine acts on what one member alone reports [HARD-391].
+//! Limits the engine's trust in a report that comes from only one member [HARD-391].
 //!
-//! A member may report something wrong: that the set has another configuration, that this replica is behind,
-//! that it has a checkpoint. Proof is only what a majority accepts, or a log or checkpoint that can be fetched.
-//! So the engine acts on a report, and ignores further reports of that kind from that member for a while,
-//! unless the first one proves right. The pause doubles each time, up to an election delay.
+//! A member may report something wrong: that the set has another configuration, that this replica is behind, that it has a checkpoint. Only
+//! a majority's acceptance, or a log or checkpoint that can be fetched, confirms a report. So the engine acts on a report, and ignores
+//! further reports of that kind from that member for a while, unless the first report proves right. The pause doubles each time, up to an
+//! election delay.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,10 +22,11 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MEMORY: u32 = 64;
 /// The operator is informed after this many reports that proved wrong.
 const REPORT_AFTER: u32 = 4;
-/// How long a primary or candidate waits for a majority to refute an objection.
+/// How long a primary or candidate waits for a majority to refute an objection, which is a member's report that this replica is out of
+/// date.
 const OBJECTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The most JoinRequests in answer to one member's messages of a later configuration. After that its reports
-/// are ignored for a while.
+/// The most JoinRequests that this replica sends in answer to one member's messages of a later configuration. After that, the member's
+/// reports are ignored for a while.
 const MAX_JOIN_REQUESTS: u32 = 16;
 
 /// What a member reports about itself or the set.
@@ -84,12 +85,12 @@ struct Backoff {
     until: Instant,
 }
 
-/// Reports that proved wrong, and reports that are not proved yet.
+/// Members' reports that turned out to be wrong, and reports that are not confirmed yet.
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     /// The reports that are ignored at present.
     ignored: BTreeMap<(MemberId, Subject), Backoff>,
-    /// The members that report that this primary or candidate is out of date, since when, and their report.
+    /// For each member that says that this primary or candidate is out of date: the time and the contents of its first such report.
     objections: BTreeMap<MemberId, (Instant, Claim)>,
     /// The number of JoinRequests sent to each member in this configuration.
     join_requests: BTreeMap<MemberId, u32>,
@@ -153,8 +154,8 @@ impl Claims {
         self.ignored.remove(&(member, subject));
     }
 
-    /// Whether to answer a message of a later configuration with a JoinRequest. The number of answers without a
-    /// Join is limited.
+    /// Whether to answer a message of a later configuration with a JoinRequest. Only a limited number of JoinRequests is sent while no Join
+    /// arrives.
     pub(super) fn may_request_join(
         &mut self,
         cx: &Context,

@@ -1,4 +1,4 @@
-//! Which steps of a turn an event needs. Under load, most events need few of them or none.
+//! Decides which steps of a turn (one call of the engine) an event needs. Under load, most events need few steps or none.
 
 use super::context::Role;
 use super::core::Engine;
@@ -17,7 +17,7 @@ pub enum Concern {
 }
 
 impl Engine {
-    /// What this event needs in the present state, while the [deadline](Self::deadline) is not reached.
+    /// The steps that this event needs in the present state, while the [deadline](Self::deadline) is not reached.
     #[must_use]
     pub fn concern(&self, event: &Event) -> Concern {
         let leads = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();
@@ -34,7 +34,7 @@ impl Engine {
             Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }
-            // The acknowledgement may show a successor for a primary that hangs.
+            // This primary's execution hangs, and the acknowledgement may show that another member could take over.
             Event::Message { message: Message::VoteAccepted(_), .. } if self.pace.stands_still(&self.cx) => {
                 Concern::Everything
             }

@@ -11,15 +11,14 @@ use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
 use crate::wire::{Message, Reach, StatusResponse, Vote};
 
-/// One replica's consensus. The methods are those of [`Engine`]. A core that lacks a feature leaves its methods out.
+/// One replica's consensus. The methods are those of [`Engine`]. An implementation that lacks a feature omits the methods of that feature.
 #[rustfmt::skip]
 pub trait Consensus: Sized + Send {
-    /// Whether these replicas announce which set they belong to, and refuse members of other sets. Legacy
-    /// replicas do not. Only the node of [`Engine`] does that, so `start_core` warns about any other core that expects it.
+    /// Whether these replicas announce which set they belong to, and refuse members of other sets. Legacy replicas do not. Only a node that
+    /// runs [`Engine`] checks identities, so `start_core` warns if any other implementation sets this to true.
     const HAS_IDENTITY: bool = true;
 
-    /// Starts from the state that a restart found on disk. `seed` determines every random choice; `now` is the
-    /// driver's monotonic clock.
+    /// Starts from the state that was recovered from disk. `seed` determines every random choice; `now` is the driver's monotonic clock.
     fn open(parameters: Parameters, restart: Restart, seed: u64, now: Instant) -> Self {
         let (settings, disk, options) = split(parameters, restart);
         Self::start(settings, disk, options, seed, now)
@@ -64,7 +63,7 @@ pub trait Consensus: Sized + Send {
         core
     }
 
-    /// Takes a notice.
+    /// Handles an event that arrives between two turns.
     fn notice(&mut self, notice: Notice<'_>) {
         match notice {
             Notice::Read(read) => self.begin_read(read),
@@ -104,7 +103,7 @@ pub trait Consensus: Sized + Send {
     #[doc(hidden)] fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { None }
     #[doc(hidden)] fn take_progress(&mut self) -> Option<Progress> { None }
 
-    // No node calls these through the trait. They stay so that the programs of earlier releases compile.
+    // No node calls the following methods through the trait. They stay so that the programs of earlier releases compile.
     #[doc(hidden)] fn has_identity(&self) -> bool { Self::HAS_IDENTITY }
     #[doc(hidden)] fn concern(&self, _: &Event) -> Concern { Concern::Everything }
     #[doc(hidden)] fn handle_reads(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) { self.handle(now, events, output) }

@@ -1,4 +1,4 @@
-//! The state of the protocol that every part reads. Parts borrow it immutably; only the engine's procedures change it.
+//! The protocol state that every part of the engine reads. The parts borrow it immutably; only the methods of `Engine` change it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -93,14 +93,14 @@ pub(super) struct Context {
     /// How long a secondary waits for a vote before it starts an election. Randomized at the start and by
     /// ChangeElectionDelay [PROTO-123].
     pub(super) election_delay: Duration,
-    /// The random number that identifies this run, above 0 and below 2^56. The numbers of queries start from it, so
-    /// that an answer to an earlier run matches no query of this run.
+    /// The random number that identifies this run of the replica, from its start to its stop. It is above 0 and below 2^56. The numbers of
+    /// queries start from it, so that an answer to an earlier run matches no query of this run.
     pub(super) run: u64,
     /// Time of the current turn.
     pub(super) now: Instant,
     /// The replica has ended. The engine refuses commands and ignores messages.
     pub(super) stopped: bool,
-    /// This replica has executed other requests than a majority has, and stays inactive.
+    /// This replica has diverged: the requests that it executed differ from those of a majority. It stays inactive.
     pub(super) differs: bool,
     /// What this replica does at present.
     pub(super) role: Role,
@@ -126,7 +126,7 @@ pub(super) struct Context {
     pub(super) counts_without_state: bool,
     /// The application's state contradicts the log [V7-58].
     pub(super) is_refuted: bool,
-    /// The secondaries lag because of a digest that this primary has left to them [V7-65].
+    /// The secondaries lag because this primary has asked them to compute a digest [V7-65].
     pub(super) excuses_lag: bool,
     /// The length of the longest vote that may be proposed: the smallest limit among the members.
     pub(super) vote_limit: u64,
@@ -247,8 +247,7 @@ impl Context {
         }
     }
 
-    /// Whether the oldest pending log record has waited so long for the disk that nothing that needs the log should
-    /// start.
+    /// Whether the oldest pending log record has waited too long for the disk. If so, the replica should start nothing that needs the log.
     pub(super) fn log_hangs(&self) -> bool {
         self.log.first_pending().is_some_and(|(_, since)| self.now.since(since) >= LOG_HANG_TIME)
     }

@@ -65,7 +65,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Starts from the state that a restart found on disk. `seed` determines every random choice.
+    /// Starts from the state that was recovered from disk. `seed` determines every random choice.
     ///
     /// The configured version must be able to encode the member id; the driver refuses other settings [HARD-302].
     #[must_use]

@@ -1,6 +1,6 @@
 //! The types and methods that drivers of earlier releases use, as adapters to [`Engine::open`] and [`Engine::handle`].
 //!
-//! They are frozen: a new parameter or event changes nothing here, and our own start does not pass through them.
+//! The adapters are frozen: a new parameter or event changes nothing here, and the library starts its own engine without them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +119,7 @@ macro_rules! same_fields {
         }
 
         impl Settings {
-            /// The part of the parameters that earlier releases know by this name.
+            /// Extracts the parameters that earlier releases call `Settings`.
             #[must_use]
             pub const fn of(parameters: &Parameters) -> Settings {
                 Settings { $($setting: parameters.$setting,)* }
@@ -178,7 +178,7 @@ macro_rules! same_variants {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
-                // Such a core knows no later event.
+                // A core of an earlier release does not know the events that were added later.
                 _ => {}
             }
             None

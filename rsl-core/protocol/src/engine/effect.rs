@@ -1,13 +1,12 @@
-//! What a turn asks the driver to do.
+//! Effects: what the engine asks its driver to do after each call (turn).
 //!
 //! The contract for drivers (the replica and the simulator):
 //! 1. Perform the effects in order, and those of one turn before the inputs of the next.
-//! 2. Write appends in the order of their numbers. `Event::Appended` reports that they are on stable storage,
-//!    and never falls. One write and one sync may cover the appends of several turns: turns may continue before
-//!    an append is durable.
+//! 2. Write appends in the order of their numbers. `Event::Appended` reports that they are on stable storage, and its number never falls.
+//!    One write and one sync may cover the appends of several turns: turns may continue before an append is durable.
 //! 3. Send a message with `after` only when that append is durable; [`Outbox`](super::Outbox) does this for
 //!    both drivers. Send a message without `after` before the log write of the turn starts [DEC-11].
-//! 4. Stop the replica for good when an append fails: there is no input for it [PROTO-30].
+//! 4. Stop the replica for good when an append fails: the engine has no event for a failed append [PROTO-30].
 //! 5. Queue the `Apply` effects for the application in order (FIFO). Three of them take effect before the
 //!    queue: `Save` and `Release` directly after the decree that they name; `Hold` and `Status { is_primary:
 //!    true }` before the next decree starts.
@@ -26,7 +25,7 @@ use crate::format::{Progress, Record};
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, ProtocolVersion};
 use crate::wire::{Message, PrimaryCookie, Vote};
 
-/// Number of an append, counted from 1 in each run.
+/// Number of an append, counted from 1 after each start of the replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendSeq(pub u64);
 
@@ -140,7 +139,7 @@ pub enum Effect {
     PersistDefunct {
         /// The number.
         through: u32,
-        /// The append of the vote that proves it.
+        /// The append of the vote that shows that the configuration is defunct.
         after: Option<AppendSeq>,
     },
     /// A majority has accepted a decree that this replica proposed; for statistics [PROTO-184].
@@ -208,9 +207,8 @@ pub enum Apply {
         /// The reason.
         reason: AbortReason,
     },
-    /// `true`: start no further decree until `Hold(false)` or `Status { is_primary: true }`. The engine gives
-    /// it when this replica has won an election while the application still has passed decrees to execute
-    /// [PROTO-129].
+    /// `true`: start no further decree until `Hold(false)` or `Status { is_primary: true }`. The engine holds the execution when this
+    /// replica has won an election while the application still has passed decrees to execute [PROTO-129].
     Hold(bool),
     /// NotifyStatus: the replica has become primary, or is no longer primary [PROTO-128] [PROTO-131]. The
     /// driver accepts or refuses new requests from this moment; the callback follows in the order of the queue.
@@ -225,7 +223,7 @@ pub enum Apply {
     MembersPersisted,
     /// Save a checkpoint directly after executing decree `at`, before the next decree [XFER-33].
     Save(SaveRequest),
-    /// Continue after a decree that requested a checkpoint: none is saved now.
+    /// Continue after a decree that requested a checkpoint, without saving the checkpoint now.
     Release {
         /// The decree that `Event::Executed` reported with `save_state`.
         decree: Decree,
@@ -313,7 +311,7 @@ pub struct Output {
     /// What the driver writes to the progress file, once the appends in `effects` are durable. The file is never
     /// synced.
     pub progress: Option<Progress>,
-    /// The forwarded requests that get no answer from an execution at this replica, each with the reason.
+    /// The forwarded requests that this replica will not answer by executing them, each with the reason.
     pub returned: Vec<(Write, Fate)>,
     /// Until this time, a read needs only the decrees that have passed here. The driver applies a new value, `None`
     /// included, before it performs any of the effects.

@@ -86,8 +86,8 @@ impl Engine {
         }
     }
 
-    /// Lets a directory that is in doubt vote, once it lacks nothing and its log is durable. Until then, reports what
-    /// it waits for.
+    /// If the data directory may have lost promises or votes, lets the replica vote once it lacks nothing and its log is durable. Until
+    /// then, reports what the replica waits for.
     pub(super) fn review_admission(&mut self) {
         if !self.must_relearn() || self.cx.stopped {
             return;
@@ -113,10 +113,10 @@ impl Engine {
         }
     }
 
-    /// What the other parts contribute to the rule of admission.
+    /// The facts from other parts of the engine that help to decide whether this replica may vote.
     pub(super) fn circumstances(&self) -> Circumstances {
         let is_at_start = if self.cx.accepted.ballot() == Ballot::EMPTY {
-            // The first vote of a configuration makes the one before it defunct.
+            // The first vote of a configuration makes the previous configuration defunct.
             self.cx.configuration.number <= 1 || self.membership.invites_members(&self.cx)
         } else {
             let checkpoint = self.checkpoints.current().0;
@@ -200,8 +200,8 @@ impl Engine {
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            // A save does not count while the application has no state: it would wait for ever, and there is no
-            // execution that it could stop.
+            // A save does not prevent an election while the application has no state. The save would wait for ever, and has no execution to
+            // block.
             let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
             let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
             let yields = draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx));
@@ -344,8 +344,8 @@ impl Engine {
         }
     }
 
-    /// `member` has restarted more often than the primary can remember in one term. The primary begins a new term,
-    /// which has room for the new run, and the member then sends its batch again [V7-37].
+    /// `member` has restarted more often than the primary can remember in one term. The primary begins a new term, which has room for the
+    /// member's new run (the time since its restart), and the member then sends its forwarded batch again [V7-37].
     pub(super) fn renew_term(&mut self, member: MemberId) {
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             RareBranch::TermRenewed.reached();

@@ -1,4 +1,5 @@
-//! Collects the effects of a turn. Every message of the engine leaves through the emitter, which packs it for the wire.
+//! Collects the effects of one call (turn) of the engine. Every message of the engine leaves through the emitter, which packs it for the
+//! wire.
 
 use std::mem;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -26,7 +27,7 @@ pub(super) struct Emitter {
 }
 
 impl Emitter {
-    /// A turn borrows the driver's list at its start, and returns it at its end.
+    /// Swaps the lists of effects. The engine borrows the driver's list when a turn starts, and returns the list when the turn ends.
     pub(super) const fn swap(&mut self, effects: &mut Vec<Effect>) {
         mem::swap(&mut self.effects, effects);
     }

@@ -195,8 +195,8 @@ impl Forwarder {
         returned.append(&mut self.returned);
     }
 
-    /// Raises `learned` above all of `records`. This comes first, because fetched votes can pass while the engine
-    /// accepts them.
+    /// Raises `learned` above all of `records`. The engine calls this before it accepts the records, because fetched votes can pass while
+    /// the engine accepts them.
     pub(super) fn before_learning(&mut self, records: &[Record]) {
         let newest = records.iter().map(|record| record.position().decree.next()).max();
         self.learned = self.learned.max(newest.unwrap_or_default());
@@ -457,7 +457,8 @@ impl Forwarder {
     }
 }
 
-/// The fence of the present term. It is known as soon as the primary of that term takes forwarded requests.
+/// The fence of the present term: the decree after which no proposal of an earlier primary is chosen. The fence is known as soon as the
+/// primary of that term takes forwarded requests.
 fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
     proposer.fence(cx).or_else(|| {
         subscription

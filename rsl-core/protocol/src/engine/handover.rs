@@ -211,7 +211,8 @@ impl Handover {
                 self.ask_if_preferred(cx, out, checkpoints);
             }
         }
-        // A draining primary proposes no empty vote. Outbidding needs one, and would hold the queued requests for ever.
+        // A draining primary (one that takes no more requests) proposes no empty vote. Outbidding needs such a vote, and would hold the
+        // queued requests for ever.
         self.outbids &= !proposer.is_draining();
         let Some(successor) = &mut self.successor else { return };
         let member = successor.member;

@@ -87,7 +87,7 @@ impl Heartbeats {
         }
     }
 
-    /// Takes the answer to a heartbeat. Returns false if the member is no subscriber.
+    /// Takes the answer to a heartbeat. Returns false if the member is not a subscriber.
     pub(super) fn on_response(
         &mut self,
         cx: &Context,
@@ -98,7 +98,7 @@ impl Heartbeats {
         let Some(subscriber) = self.subscribers.get_mut(&member) else { return false };
         (subscriber.heard_at, subscriber.durable_decree) = (cx.now, response.durable_decree);
         subscriber.lease_until = subscriber.lease_until.max(lease_until);
-        // Where the settings differ, the shortest period counts.
+        // If the members' settings differ, the shortest heartbeat period applies.
         if let Some(period) = response.period {
             self.next_at = self.next_at.min(self.last + period.max(SHORTEST_PERIOD));
         }
@@ -129,7 +129,7 @@ impl Heartbeats {
         self.subscribers.values_mut().for_each(|known| known.lease_until = Instant(0));
     }
 
-    /// Makes the next heartbeat leave in this turn, because it has news.
+    /// Makes the next heartbeat due at once, because the primary has news for the subscribers.
     pub(super) const fn hasten(&mut self, cx: &Context) {
         self.next_at = cx.now;
     }

@@ -14,7 +14,7 @@ use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
 
-/// The number of a connection. The driver never uses a number twice in one run.
+/// The number of a connection. The driver never uses a number twice while the replica runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -107,7 +107,7 @@ pub enum Event {
     Links(Vec<PeerLink>),
     /// A consistent read begins. [`Output::reads`](super::Output::reads) returns it when its decree has passed, which needs a majority.
     Read(ReadToken),
-    /// The shortest time between two questions for reads, because legacy members log each of them.
+    /// The shortest time between two read index queries. It exists because legacy members log each query.
     ReadInterval(Duration),
     /// The other members save a checkpoint after this decree, and this primary copies it.
     CopyCheckpoint(Decree),
@@ -115,20 +115,20 @@ pub enum Event {
     SourceSilent(FetchId),
     /// The learn port serves the votes from this decree on, also from log files that the engine has dropped.
     ServesFrom(Decree),
-    /// Files are damaged. Another log and a checkpoint replace them.
+    /// Files are damaged. The engine starts a new log file and takes a checkpoint to replace them.
     FilesDamaged,
-    /// Whether this replica begins to have several votes in flight when it is primary. Allow it only while all members know
-    /// version 7: others cannot participate from the next vote on. Once it has begun, it continues in any case.
+    /// Whether this replica begins to have several votes in flight when it is primary. Allow this only while all members know version 7,
+    /// because an older member cannot participate from the next vote on. Once pipelining has begun, it continues whatever this event says.
     MayPipeline(bool),
-    /// An operator says that this directory may vote as it is. It first learns what the members that answer have.
+    /// An operator lets this replica vote although its log may be incomplete. The replica first catches up with the members that answer.
     Vouched,
-    /// A member of the set of the next change has answered [`Engine::question_for_newcomers`](super::Engine::question_for_newcomers).
+    /// A member of a proposed configuration has answered [`Engine::question_for_newcomers`](super::Engine::question_for_newcomers).
     Newcomer(Box<StatusResponse>),
     /// A long message to or from this member has advanced, and is not complete.
     Traffic(MemberId),
-    /// This member should lead. The primary and that member itself can arrange it.
+    /// The named member should become primary. The event has an effect at the primary and at that member.
     HandOver(MemberId),
-    /// Saves a checkpoint here, after this decree or a later one, unless there is such a one.
+    /// Saves a checkpoint of this decree or a later one at this replica, unless such a checkpoint exists.
     SaveCheckpoint(Decree),
     /// Space is short, so no log files are kept for other members.
     DiskFull,
@@ -136,11 +136,11 @@ pub enum Event {
     Forward(Vec<Write>),
     /// The connection to this member has closed, or was refused.
     Closed(MemberId),
-    /// The connection to this member has ended, and what it had taken may be lost. The next message opens another one.
+    /// The connection to this member has ended, and the messages sent on it may be lost. The next message opens a new connection.
     Reset(MemberId),
     /// No member is known to refuse a vote of this length. It is at most [`Parameters::max_vote_len`](super::Parameters).
     VoteLimit(u64),
-    /// The oldest save continues beside the execution.
+    /// The oldest save continues in the background, while the application executes further decrees.
     SavesAside,
     /// The application has the state that it lacked.
     StateArrived,
@@ -150,24 +150,27 @@ pub enum Event {
     HeartbeatInterval(Duration),
     /// Whether requests and changes wait in the queue of a primary, because a majority does not know the identity of the set yet.
     AwaitsIdentity(bool),
-    /// Another member remembers a later directory of this one, or more of this directory, which has held this decree. So this one has
-    /// lost something [V7-46].
+    /// This replica has lost data. Another member remembers either a later data directory of this replica, or more entries than the
+    /// directory has now. The value is a decree that this replica once held [V7-46].
     Outdated(Decree),
-    /// What the members have stated, for a directory in doubt. It counts before the messages of the turn.
+    /// What the members have reported about the founding of the set, for a replica whose data directory may be incomplete. The event takes
+    /// effect before the messages of the same turn.
     Founding(Founding),
-    /// This replica has executed other requests than a majority. It never participates again [V7-47].
+    /// This replica has diverged: the requests that it executed differ from those of a majority. It never participates again [V7-47].
     Differs,
-    /// The directory has none of its history, and joins another set [V7-55].
+    /// The data directory holds none of its set's history, and now joins another set [V7-55].
     OtherSet,
-    /// This replica waits for a command to be skipped. So it votes without a state, and may lead if the driver says so [V7-52].
+    /// This replica waits for a command to be skipped. So it votes although its application has no state, and may lead if the driver says
+    /// so [V7-52].
     CountsWithoutState,
-    /// Whether the application's state contradicts the log. Its log is right, so this replica still votes, but it does not lead [V7-58].
+    /// Whether the application's state contradicts the log. The log is right, so this replica still votes, but it does not lead [V7-58].
     Refuted(bool),
     /// What this replica offers to others in place of its newest checkpoint, which an earlier build may be unable to load [V7-63].
     Offers(Option<LogRange>),
     /// Whether a primary saves its checkpoints itself, because the others have none that it can use [V7-63].
     SavesItself(bool),
-    /// Whether the secondaries lag because the primary has asked them for a digest. It does not slow the writes for them then [V7-65].
+    /// Whether the secondaries lag because the primary has asked them for a digest. If so, the primary does not slow the writes for them
+    /// [V7-65].
     ExcusesLag(bool),
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),
@@ -204,8 +207,8 @@ pub enum Command {
     SetVotePayload(u64),
     /// Whether checkpoints may be saved [XFER-39].
     AllowSaveState(bool),
-    /// Whether this replica answers votes and Prepares positively, if the settings replace the question to the
-    /// application by this flag [PROTO-85].
+    /// Whether this replica answers votes and Prepares positively. With `use_global_accept_flag`, this flag decides, and the application is
+    /// not asked [PROTO-85].
     SetAcceptMessages(bool),
     /// The application has copied a checkpoint, which is durable under its final name [XFER-27].
     InstallCheckpoint(CheckpointInfo),

@@ -104,14 +104,14 @@ impl LaggingMembers {
         }
     }
 
-    /// The first decree that the log has to keep. Gives up the members that would need too much.
+    /// The first decree that the log has to keep. Stops keeping log files for members that would need too many bytes of them.
     pub(super) fn first_needed(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         checkpoints: &Checkpointing,
     ) -> Decree {
-        // A member that copies faster than the set writes falls back by less than the size of the checkpoint.
+        // A member that copies a checkpoint faster than the set writes its log falls behind by less than the size of the checkpoint.
         self.give_up(
             cx,
             out,

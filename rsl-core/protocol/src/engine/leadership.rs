@@ -77,7 +77,7 @@ pub(super) struct Leadership {
     question: Option<QuestionId>,
     /// The state of a candidate; set only if the role is Preparing.
     candidate: Option<Candidate>,
-    /// With [fast fail-over](failover), the last pause between two tries of a step.
+    /// With [fast fail-over](failover), the last pause between two tries of an election step.
     pause: Duration,
     /// The members whose connection has closed since the last turn.
     closed: BTreeSet<MemberId>,
@@ -203,7 +203,7 @@ impl Leadership {
             let begins_configuration = cx.configuration.number > 1 && cx.accepted.ballot() == Ballot::EMPTY;
             self.is_planned = self.is_forced || begins_configuration;
         }
-        // A candidate that has failed needs a pre-vote for its next attempt, whoever has asked for the first.
+        // A candidate that has failed needs a pre-vote for its next attempt, even if the first attempt was forced.
         if matches!(cx.role, Role::Secondary | Role::Primary)
             || (cx.role == Role::Preparing && cx.settings.fast_failover)
         {
@@ -214,12 +214,13 @@ impl Leadership {
         }
     }
 
-    /// A status round starts. Another one follows unless it leads to a result.
+    /// Sets the timer when a status round starts. Another round follows unless this round has a result.
     pub(super) fn start_round_timer(&mut self, cx: &Context) {
         self.status_round_at = Some(cx.now + self.next_pause(cx, cx.settings.initialize_retry_interval));
     }
 
-    /// No status round starts while a transfer runs, and the application's answer would be out of date after it.
+    /// Stops the status rounds while a transfer runs. Also forgets the question to the application, whose answer would be out of date after
+    /// the transfer.
     pub(super) const fn suspend_rounds(&mut self) {
         (self.question, self.status_round_at) = (None, None);
     }

@@ -63,7 +63,8 @@ pub(super) enum RoundOutcome {
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
     CopyState(Source),
-    /// No member can prove that it is ahead. `is_led`: a member claims to be ahead, and votes for later decrees arrive.
+    /// No member can serve a log or a checkpoint that is ahead of this replica. `is_led`: a member claims to be ahead, and votes for later
+    /// decrees arrive.
     UpToDate {
         is_led: bool,
     },
@@ -101,7 +102,7 @@ struct Learning {
     /// Linked votes of the stream that this replica does not have. The replica accepts them as soon as the last of them
     /// is newer than its own newest vote [V7-18].
     pending: VecDeque<Vote>,
-    /// The total length of these votes, in bytes.
+    /// The total length of the votes in `pending`, in bytes.
     pending_len: u64,
 }
 
@@ -248,8 +249,8 @@ impl Learner {
         }
     }
 
-    /// Fails with the members that are ahead, if they have neither a usable log nor a checkpoint.
-    /// Members that reported a higher position and could not prove it do not count for a while [HARD-391].
+    /// If the members that are ahead have neither a usable log nor a checkpoint, returns their answers as the error. Members that reported
+    /// a higher position and could not serve it do not count for a while [HARD-391].
     fn choose_source(
         &mut self,
         cx: &Context,

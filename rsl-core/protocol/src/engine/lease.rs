@@ -14,8 +14,7 @@ use crate::wire::HeartbeatResponse;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// The end of any lease that an earlier run may have granted. `granted_until` is the end of the lease that this run
-    /// has granted.
+    /// The end of any lease that this replica may have granted before it restarted. `granted_until` is the end of the lease granted since.
     forgotten_until: Instant,
     granted_until: Instant,
     /// Answers to heartbeats with this timestamp or an earlier one grant no lease.

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 pub struct Limits {
     /// How many entries one table has for replicas outside the configuration. The entries of members do not count.
     pub non_members: usize,
-    /// How many runs of one member a primary takes forwarded batches from in one term. A further run makes the primary
-    /// begin a new term.
+    /// How many runs of one member a primary takes forwarded batches from in one term. A run lasts from a member's start to its stop. A
+    /// further run makes the primary begin a new term.
     pub forwarding_runs: usize,
     /// The most bytes in a forwarded batch, unless the batch is a single request.
     pub forwarded_bytes: usize,
@@ -27,17 +27,16 @@ pub struct Limits {
     pub read_rounds: usize,
     /// How many answers may wait for the application's consent. Beyond that the oldest is dropped, like a lost message.
     pub unapproved_answers: usize,
-    /// How many messages may wait for the log, and how many for a small file. Beyond that, messages are dropped like
-    /// lost ones, so that a hanging disk does not fill the memory.
+    /// The most messages that may wait for the log, and the most that may wait for the write of a small file. Further messages are dropped
+    /// as if they were lost, so that a hanging disk does not fill the memory.
     pub held_messages: usize,
     /// How many entries record when the unexecuted decrees were chosen. Four entries are added each second. When the
     /// table is full, later decrees get the time of the next free entry.
     pub lag_samples: usize,
-    /// For how many of the newest decrees the hash of the history is kept, even if their log is deleted. Of earlier
-    /// decrees only samples remain.
+    /// The number of recent decrees whose history hash is kept, even if their log is deleted. For earlier decrees, only samples remain.
     pub history_hashes: usize,
-    /// For how many of the newest commands a checksum of the answer is kept, in 16 bytes each. A difference in earlier
-    /// answers is only narrowed to a range of decrees.
+    /// The number of recent commands for which a checksum of the answer is kept, in 16 bytes each. A difference in earlier answers is only
+    /// narrowed to a range of decrees.
     pub answer_checksums: usize,
 }
 

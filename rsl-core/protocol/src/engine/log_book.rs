@@ -47,7 +47,7 @@ pub(super) struct LogBook {
     files: VecDeque<LogFileInfo>,
     /// The length at which the next file starts. Randomized for each file [STOR-24].
     limit: u64,
-    /// The newest file that has started because the files before it are damaged.
+    /// The name of the newest log file that was started because the earlier files are damaged.
     renewed_from: Decree,
     /// The first decree that is served, if the driver continues to serve the files that are dropped here [XFER-54].
     served_from: Option<Decree>,
@@ -123,7 +123,7 @@ impl LogBook {
         self.files.back().is_some_and(|file| file.len > self.limit)
     }
 
-    /// The next vote starts another file, so that a checkpoint replaces the present ones.
+    /// Makes the next vote start another log file, so that a checkpoint can replace the existing files.
     pub(super) const fn end_file(&mut self) {
         self.limit = 0;
     }
@@ -163,7 +163,7 @@ impl LogBook {
         file.len += len;
         if let Record::Vote(vote) = record {
             let decree = vote.decree();
-            // A linked vote may replace earlier ones, also those before this file.
+            // A linked vote may replace earlier votes, including votes in earlier files.
             file.votes = Some(file.votes.map_or((decree, decree), |(first, _)| (first.min(decree), decree)));
         }
         self.last
@@ -180,13 +180,13 @@ impl LogBook {
         self.served_from = Some(decree);
     }
 
-    /// Drops the files that the decrees from `needed` on do not need. Returns the name of the oldest remaining file.
+    /// Drops the files that are needed only for decrees before `needed`. Returns the name of the oldest remaining file.
     pub(super) fn trim(&mut self, needed: Decree) -> Decree {
         self.files.drain(..self.files_before(needed));
         self.current_oldest()
     }
 
-    /// The bytes of the files that the decrees from `early` on need, and those from `late` on do not.
+    /// The total size of the files that are needed to serve the log from `early` on, but not to serve it from `late` on.
     pub(super) fn len_between(&self, early: Decree, late: Decree) -> u64 {
         self.files
             .iter()
@@ -220,8 +220,8 @@ mod tests {
         LogFileInfo { name: Decree(name), votes, len: 0 }
     }
 
-    /// [XFER-42] [HARD-373] [HARD-372] [XFER-8]: files go when their successor starts low enough; empty files are no successors and
-    /// serve nothing.
+    /// [XFER-42] [HARD-373] [HARD-372] [XFER-8]: a file is dropped when the next file starts at or below the needed decree. An empty file
+    /// replaces no file and serves nothing.
     #[test]
     fn files_are_dropped_and_counted_by_their_votes() {
         let mut book = LogBook::new(vec![file(0, Some((0, 9))), file(10, Some((10, 19))), file(20, None)], 1);

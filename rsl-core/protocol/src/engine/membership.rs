@@ -1,5 +1,5 @@
-//! The configurations before the voting one: which one the executed state has, which are defunct, and the invitations
-//! that bring members into the voting configuration.
+//! Tracks earlier configurations: which of them the executed state has, and which are defunct (retired). Also sends the invitations that
+//! bring members into the current, voting configuration.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ use super::right_to_vote::Admission;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
 use crate::wire::{Header, Join, Message, Named, Vote, message_checksum};
 
-/// What this replica knows about other configurations than the voting one, and about the members.
+/// What this replica knows about the members, and about configurations other than the voting configuration.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     /// The configuration of the executed state, followed by those that have passed but are not executed. Never empty.
@@ -25,7 +25,7 @@ pub(super) struct Membership {
     links: Vec<PeerLink>,
     /// The addresses of the members of earlier configurations, since this process started.
     former_members: BTreeSet<Ipv4Addr>,
-    /// The configuration that each replica has last reported as defunct, until a second one confirms it [HARD-307].
+    /// The configuration that each replica has last reported as defunct, until a second replica confirms it [HARD-307].
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
@@ -101,7 +101,7 @@ impl Membership {
         &self.links
     }
 
-    /// DEFUNCT: a vote of the next configuration proves that this one is defunct [PROTO-75].
+    /// DEFUNCT: a vote of the next configuration proves that configuration `number` is defunct [PROTO-75].
     pub(super) fn note_defunct(
         &mut self,
         cx: &Context,
@@ -235,8 +235,8 @@ pub(super) fn on_join_request(
     }
 }
 
-/// The Join message: it invites a member to learn from this replica [PROTO-154]. It names the
-/// member's run, if this replica knew it before the change [V7-29].
+/// The Join message: it invites a member to learn from this replica [PROTO-154]. It carries the number of the member's current run, if this
+/// replica knew that number before the members changed [V7-29].
 fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, to: MemberId) -> Join {
     let decree = Decree(cx.configuration.initial_decree.0.wrapping_sub(1));
     let header = Header::new(cx.version, cx.settings.member, decree, cx.configuration.number, Ballot::EMPTY);

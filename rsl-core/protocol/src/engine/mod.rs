@@ -1,8 +1,8 @@
 //! The consensus core: one replica's multi-Paxos as a deterministic state machine.
 //!
-//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::handle`] with the time and the
-//! events (messages, commands, completions), and performs the effects that the turn returns. Both drivers, the replica
-//! and the simulator, run this same code.
+//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::handle`] with the time and the events (messages,
+//! commands, completions), and performs the effects that the call returns. One such call is a *turn*. Both drivers, the replica and the
+//! simulator, run this same code.
 //!
 //! # Words
 //!
@@ -122,7 +122,7 @@
 //! 4. `on_command`: commands of the application.
 //! 5. `on_cached_votes`: the acceptor handles the votes.
 //! 6. `on_messages`: the other messages, in the order of arrival; then the connections that have closed.
-//! 7. `review_admission`: a directory that may have lost something finds out whether it may vote.
+//! 7. `review_admission`: a replica whose directory may have lost data finds out whether it may vote.
 //! 8. `watch_progress`, `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next
 //!    vote unless it is stalled; a former primary tells the application.
 //! 9. `run_timers`: the timers of the role.

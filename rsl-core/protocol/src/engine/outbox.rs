@@ -19,7 +19,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// An outbox with other than the default limits.
+    /// An outbox with the given limits instead of the defaults.
     #[must_use]
     pub fn with_limits(limits: Limits) -> Outbox {
         Outbox { limits, ..Outbox::default() }

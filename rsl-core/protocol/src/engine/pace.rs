@@ -1,16 +1,17 @@
 //! How far the members have executed, as a primary sees it. A successor has to execute all chosen decrees before it leads.
 //!
-//! So a primary whose own execution stands still or falls behind makes way for a member that is further.
-//! And while every secondary is more than an
-//! election delay behind the primary, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
-//! again, the primary proposes two for each, until that no longer holds a request back.
+//! So a primary whose own execution hangs or falls behind makes way for a member that has executed more. And while every secondary is more
+//! than an election delay behind, the primary slows the writes: it proposes one vote for every two decrees that the most advanced secondary
+//! executes. Once that secondary is close again, the primary proposes two votes for each executed decree, until this limit no longer delays
+//! a request.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::context::Context;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// The credit that a vote costs while the writes are slowed, and what an executed decree earns at a member that is far or near.
+/// While the writes are slowed, each vote costs `VOTE` credits. Each decree that the pace-setting member executes earns `FAR` credits if
+/// the member is far behind, and `NEAR` credits if it is close.
 const VOTE: u64 = 2;
 const FAR: u64 = 1;
 const NEAR: u64 = 4;
@@ -27,7 +28,7 @@ struct Brake {
 #[derive(Clone, Copy, Debug, Default)]
 struct Execution {
     executed: Decree,
-    /// When it has last advanced, or had nothing to do.
+    /// When the member last executed a decree, or had nothing to execute.
     worked_at: Instant,
 }
 
@@ -35,13 +36,13 @@ struct Execution {
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     own: Execution,
-    /// Decrees waited for the own execution after the last turn.
+    /// Whether this primary had decrees left to execute after the last turn.
     was_busy: bool,
     /// The voting members that have reported their last executed decree.
     members: BTreeMap<MemberId, Execution>,
-    /// What the primary had executed at each heartbeat since one election delay ago, and at the last one before.
+    /// The primary's last executed decree at each heartbeat. Covers the last election delay, and one heartbeat before that.
     marks: VecDeque<(Instant, Decree)>,
-    /// What had passed at each heartbeat since one majority timeout ago, and at the last one before.
+    /// The last passed decree at each heartbeat. Covers the last majority timeout, and one heartbeat before that.
     backlog: VecDeque<(Instant, Decree)>,
     /// The member that was last asked to take over because of the backlog.
     asked: Option<MemberId>,
@@ -50,8 +51,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Whether the own execution has stood still for too long, while another member has got further. One that has reported
-    /// in this term, and now only acknowledges votes, may have.
+    /// Whether this primary's execution has made no progress for too long, while another member has executed more. A member also counts if
+    /// it reported its progress earlier in this term and now only acknowledges votes, because it may have executed more.
     pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };
@@ -63,22 +64,22 @@ impl Pace {
             })
     }
 
-    /// Whether the own execution has had work, and has not advanced for a majority timeout.
+    /// Whether this primary's execution has had work, and has not advanced for a majority timeout.
     pub(super) fn stands_still(&self, cx: &Context) -> bool {
         cx.settings.watches_execution
             && self.was_busy
             && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
     }
 
-    /// Whether a member has executed nearly as much as this primary, as far as it has said that.
+    /// Whether a member has executed nearly as much as this primary, according to the member's last report.
     pub(super) fn is_near(&self, member: MemberId) -> bool {
         self.members
             .get(&member)
             .is_some_and(|known| self.marks.front().is_none_or(|(_, due)| known.executed >= *due))
     }
 
-    /// Looks at the age of the own backlog at each heartbeat. Returns a member that has executed what has waited here for a whole
-    /// majority timeout. Its application may decline to lead, so the members take turns [V7-57].
+    /// Checks the age of this primary's unexecuted decrees at each heartbeat. If some have waited for a whole majority timeout, returns a
+    /// member that has executed them. That member's application may decline to lead, so the members are asked in turn [V7-57].
     pub(super) fn better_primary(&mut self, cx: &Context) -> Option<MemberId> {
         self.backlog.push_back((cx.now, cx.passed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.majority_timeout();
@@ -86,7 +87,7 @@ impl Pace {
             self.backlog.pop_front();
         }
         self.backlog.front().filter(|mark| is_old(mark) && mark.1 > cx.executed)?;
-        // One that is nearly as slow would hand back.
+        // The successor must be well ahead. A member that is nearly as slow as this primary would hand the leadership back.
         let (_, recent) =
             self.backlog.iter().rfind(|(at, _)| cx.now.since(*at) >= cx.majority_timeout() / 2)?;
         let able =
@@ -97,7 +98,7 @@ impl Pace {
         self.asked
     }
 
-    /// Takes what a member says in the answer to a heartbeat.
+    /// Records the last executed decree that a member reports in its answer to a heartbeat.
     pub(super) fn on_report(&mut self, cx: &Context, member: MemberId, executed: Option<Decree>) {
         let Some(executed) = executed.filter(|_| cx.settings.watches_execution && cx.is_voter(member)) else {
             self.members.remove(&member);
@@ -114,8 +115,8 @@ impl Pace {
         }
     }
 
-    /// Decides at each heartbeat whether the writes are slowed. A member that says nothing may be near. One that stands still is not
-    /// waited for, because that would stop the set.
+    /// Decides at each heartbeat whether the writes are slowed. They are not slowed if a member reports no position, because that member
+    /// may be close behind. The primary does not wait for a member whose execution hangs, because that would stop the set.
     pub(super) fn review(&mut self, cx: &Context) {
         self.marks.push_back((cx.now, cx.executed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.election_delay;
@@ -139,7 +140,7 @@ impl Pace {
         let (credit, was_holding) = (self.brake.map_or(0, |brake| brake.credit), self.holds_requests());
         self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
             let is_near = known.executed >= due;
-            // Released at once, the waiting requests would put it far behind again.
+            // If all waiting requests were released at once, the member would fall far behind again.
             (!is_near || was_holding).then(|| {
                 RareBranch::Throttled.reached();
                 Brake { member, is_near, credit: if is_near { VOTE } else { credit.min(VOTE) } }
@@ -160,7 +161,7 @@ impl Pace {
         self.brake.is_some_and(|brake| brake.credit < VOTE)
     }
 
-    /// A queued vote is proposed.
+    /// Deducts the credit for a queued vote that is proposed.
     pub(super) fn spend(&mut self) {
         self.brake.iter_mut().for_each(|brake| brake.credit = brake.credit.saturating_sub(VOTE));
     }

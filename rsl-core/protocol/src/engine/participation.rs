@@ -155,7 +155,7 @@ pub(super) fn absence(
         return Some(Absence::OtherMember(answer.header.member));
     }
     let known = cx.configuration.members.get(node.id);
-    // The application may resolve an entry that is in use to another port.
+    // If the configuration has this port already, a mismatch is allowed, because the application may map the member to another port.
     let is_in_use = known.is_some_and(|known| known.rsl_port == node.rsl_port);
     if let Some(port) =
         announcement.map(|own| own.rsl_port).filter(|port| *port != node.rsl_port && !is_in_use)

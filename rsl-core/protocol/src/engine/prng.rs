@@ -28,7 +28,7 @@ impl Prng {
         u64::try_from(wide >> 64).unwrap_or(0)
     }
 
-    /// A random element; `None` of an empty slice.
+    /// A random element; `None` for an empty slice.
     pub fn choose<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         let index = usize::try_from(self.below(items.len() as u64)).ok()?;
         items.get(index)

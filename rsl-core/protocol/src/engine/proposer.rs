@@ -55,8 +55,8 @@ pub(super) struct Proposer {
     /// The application knows that this replica is the primary. Trails `role`: it is set when the first vote of a new
     /// primary is chosen, and cleared after the role is lost [PROTO-128].
     is_primary: bool,
-    /// The members that have answered a vote in flight, with its decree. An acknowledgement of a linked vote also
-    /// counts for those before it.
+    /// The members that have answered a vote in flight, with its decree. An acknowledgement of a linked vote also counts for the earlier
+    /// votes.
     acks: BTreeMap<MemberId, Decree>,
     /// When the primary checks whether to resend its outstanding vote.
     resend_at: Option<Instant>,
@@ -90,7 +90,7 @@ pub(super) struct Proposer {
     execution_held: bool,
     /// When this primary proposed its last vote.
     proposed_at: Instant,
-    /// When its last vote was chosen.
+    /// When this primary's last vote was chosen.
     chosen_at: Option<Instant>,
 }
 
@@ -107,8 +107,8 @@ impl Proposer {
         self.relinquishing
     }
 
-    /// Whether this primary has just proposed the vote that gives up leadership. That lasts only for a moment, because
-    /// a vote that is not chosen soon may need a member that has to catch up from this primary first.
+    /// Whether this primary has just proposed the vote that gives up leadership. The result stays true only briefly, because a vote that is
+    /// not chosen soon may need a member that has to catch up from this primary first.
     pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
         self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
     }
@@ -144,8 +144,8 @@ impl Proposer {
         mem::replace(&mut self.is_slowed, yes)
     }
 
-    /// Since when this primary has made no progress. Either a vote waits while no vote is chosen and no long message
-    /// moves, or requests wait for the set's identity, which a hanging disk never stores.
+    /// Since when this primary has made no progress. Either a vote waits while no vote is chosen and no long message moves, or requests
+    /// wait for the set's identity to be stored, which never happens on a hanging disk.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
         let since = self.waits_since().filter(|_| !cx.decides_alone());
@@ -230,8 +230,7 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // A long message that moves postpones a stall. So the primary must not keep sending new votes while none is
-        // chosen.
+        // The primary does not count as stalled while a long message moves. So it must not keep sending new votes while no vote is chosen.
         let progress_at = self.chosen_at.max(self.waits_since());
         let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
         // The first vote of a term is in flight alone, because the application learns that this replica is primary only
@@ -389,7 +388,7 @@ impl Proposer {
         }
     }
 
-    /// The vote is sent, and `seq` is the append of its copy here.
+    /// Records a vote that has been sent. `seq` is the append that writes the vote to this replica's log.
     pub(super) fn await_majority(&mut self, cx: &Context, vote: Vote, proposal: Proposal, seq: AppendSeq) {
         self.resend_at = (!cx.peers.is_empty()).then(|| cx.now + RESEND_INTERVAL);
         let total = self.outstanding.back().map_or(0, |last| last.total) + vote.encoded().len() as u64;

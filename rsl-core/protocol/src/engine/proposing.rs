@@ -1,4 +1,4 @@
-//! The procedures of a primary: propose a vote, act on its majority, and send heartbeats.
+//! The procedures of a primary: propose a vote, act when a majority has accepted it, and send heartbeats.
 
 use std::time::Duration;
 
@@ -42,8 +42,7 @@ impl Engine {
         self.proposer.stuck_since(&self.cx).map(|since| since + self.cx.majority_timeout())
     }
 
-    /// When a primary checks its progress again. A stalled primary polls, because an execution that continues causes no
-    /// turn.
+    /// When a primary checks its progress again. A stalled primary polls, because the engine is not called when the execution resumes.
     pub(super) fn progress_check_at(&self) -> Option<Instant> {
         if self.proposer.is_stalled() {
             Some(self.cx.now + self.cx.heartbeat_period())
@@ -54,7 +53,8 @@ impl Engine {
 
     /// Whether the first queued vote may be proposed when there is room.
     pub(super) fn takes_queued(&self) -> bool {
-        // A draining primary sends no heartbeats, so it would get no reports that could release the brake.
+        // A draining primary (one that takes no more requests) is never slowed. It sends no heartbeats, so it would get no reports that
+        // could end the slowdown.
         let is_braked = self.pace.holds_requests() && !self.proposer.is_draining();
         self.proposer.has_queued_votes()
             && !self.handover.holds_requests()
@@ -153,7 +153,8 @@ impl Engine {
             self.window.make_room(&self.cx, vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.cx.now));
-        // After a crash, a sole voter waits for every non-voting member that is ahead of it. So none may get ahead [V7-46].
+        // After a crash, a sole voter waits for every non-voting member that is ahead of it. So the voter sends a vote only once it is
+        // durable here, and no member gets ahead [V7-46].
         if has_peers && is_sole_voter {
             self.out.send_after(Destination::AllPeers, Named::Vote(vote.clone()), self.cx.log.gate());
         }
@@ -229,7 +230,7 @@ impl Engine {
         }
     }
 
-    /// When an idle primary has to propose an empty vote, so that the others see it [PROTO-110] [PROTO-112].
+    /// When an idle primary has to propose an empty vote, so that the other members know that it is alive [PROTO-110] [PROTO-112].
     pub(super) fn empty_vote_at(&self) -> Option<Instant> {
         let since = self.proposer.idle_since()?;
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
@@ -241,8 +242,8 @@ impl Engine {
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
-    /// Whether the primary has yet to propose the vote at the fence, while a member with forwarded requests may be
-    /// waiting for it.
+    /// Whether the primary has yet to propose the vote at the fence, the decree after which no proposal of an earlier primary is chosen.
+    /// True only if a member with forwarded requests may be waiting for that vote.
     fn lacks_fence(&self) -> bool {
         let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
@@ -285,7 +286,7 @@ impl Engine {
     }
 
     fn review_pace(&mut self) {
-        // Without subscribers no further heartbeat would release the brake.
+        // Without subscribers the slowdown ends now, because no further heartbeat would end it.
         if self.heartbeats.has_subscribers() {
             self.pace.review(&self.cx)
         } else {

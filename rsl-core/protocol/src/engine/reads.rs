@@ -37,7 +37,7 @@ pub struct ReadToken(pub u64);
 /// One question to all members, for all reads that began before it.
 #[derive(Debug)]
 struct Round {
-    /// The last of these reads.
+    /// The last read that this round covers.
     last: ReadToken,
     asked_at: Instant,
     /// When to ask all members, if only some were asked.
@@ -69,7 +69,7 @@ impl Round {
 /// The reads that wait for their decree.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndex {
-    /// The last read, if it began after the last question.
+    /// The last read, if it began after the last query was sent.
     waiting: Option<ReadToken>,
     /// The questions whose decree has not passed yet, by their number.
     rounds: BTreeMap<u64, Round>,
@@ -101,7 +101,7 @@ impl ReadIndex {
         self.waiting.is_some()
     }
 
-    /// Under a lease, what has passed here is late enough for the waiting reads.
+    /// Serves the waiting reads without a query. Under a lease, the last decree that has passed here is their read index.
     pub(super) fn serve_under_lease(&mut self, cx: &Context) {
         RareBranch::LeaseRead.reached();
         self.found = self.waiting.take().map(|last| (last, cx.passed));
@@ -142,7 +142,7 @@ impl ReadIndex {
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        // The reads that have waited for room need no further turn.
+        // A round has ended and made room, so the next round for the waiting reads can start in this turn.
         if was_full && !self.is_full(cx) {
             self.run(cx, out, proposer);
         }

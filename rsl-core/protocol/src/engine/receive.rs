@@ -67,7 +67,7 @@ impl Engine {
                     self.leadership.note_traffic(header.member);
                 }
             }
-            // The node around the engine takes these.
+            // The node around the engine handles these messages.
             Named::Summary(..)
             | Named::MemberNote(..)
             | Named::Reminder(..)
@@ -190,7 +190,7 @@ impl Engine {
             return;
         }
         let sender = vote.header().member;
-        // Only this replica proposes under its own ballots, nobody under the empty ballot, and no non-voting member [PROTO-7].
+        // The vote is invalid if it has the empty ballot or one of this replica's own ballots, or if its sender does not vote [PROTO-7].
         if vote.ballot() == Ballot::EMPTY
             || vote.ballot().member == self.cx.settings.member
             || !self.cx.is_voter(sender)

@@ -1,4 +1,4 @@
-//! The procedures that lead to another configuration: the first one, a decided change, an invitation.
+//! The procedures that take a replica into another configuration: at bootstrap, after a decided change, or by invitation.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node};
 use crate::wire::{Header, Join, Message, Named, Vote};
 
 impl Engine {
-    /// Adopts the set if checkpoint 0 is durable; drops it otherwise.
+    /// Adopts the first member set if checkpoint 0 is durable. Otherwise drops that set.
     pub(super) fn on_members_persisted(&mut self, members: Arc<MemberSet>, written: bool) {
         let Some((configuration, first)) =
             self.bootstrap.end_persisting(&self.cx, &mut self.out, members, written)
@@ -60,7 +60,8 @@ impl Engine {
             // The running transfer depends on the old configuration [XFER-21].
             self.learner.abandon_transfer(&mut self.out);
         }
-        // The record names the ballot of the vote before it. Legacy replicas that read this log need that.
+        // The decision record names the ballot of the vote that precedes it in the log, because legacy replicas that read this log require
+        // that.
         let version = if header.ballot == accepted.ballot {
             header.version
         } else {
@@ -93,8 +94,8 @@ impl Engine {
         self.membership.leave_configuration(&self.cx);
         let is_added = |id: &MemberId| *id != self.cx.settings.member && !self.cx.peers.contains_key(id);
         let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
-        // The added members send no status query before they have a checkpoint, so their logs have to be kept from now
-        // on.
+        // The added members send no status query before they have a checkpoint, so the log files that they will need have to be kept from
+        // now on.
         added
             .into_iter()
             .for_each(|member| self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO));
@@ -170,10 +171,9 @@ impl Engine {
         self.membership.count_defunct_report(&self.cx, &mut self.out, header);
     }
 
-    /// Handles an invitation to a later configuration: learns from the sender [PROTO-152]. A primary does not
-    /// step down for a non-member. Any other replica follows one, because the sender's history may lead to a
-    /// set that this replica belongs to [DEC-17] [HARD-309]. A member of a working set ignores an
-    /// invitation that the votes of its primary contradict [HARD-391].
+    /// Handles an invitation to a later configuration: learns from the sender [PROTO-152]. A primary does not step down for a non-member.
+    /// Any other replica accepts even a non-member's invitation, because the sender's history may lead to a set that this replica belongs
+    /// to [DEC-17] [HARD-309]. A member of a working set ignores an invitation that the votes of its primary contradict [HARD-391].
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
         self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
@@ -202,7 +202,7 @@ impl Engine {
         }
     }
 
-    /// False if the inviter's log has not helped, and its checkpoint can.
+    /// Whether to fetch the inviter's log. False if fetching that log has not helped so far, and the inviter's checkpoint is new enough.
     fn may_learn_from(&self, join: &Join) -> bool {
         self.learner.has_log(join.header.member)
             || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))

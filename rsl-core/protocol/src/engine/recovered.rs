@@ -1,4 +1,4 @@
-//! The state that a restart found on disk, and that an engine starts from.
+//! The state that is recovered from disk when a replica starts, and that its engine starts from.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub struct Restart {
     pub recovered: Recovered,
     /// The accepted votes between the last executed decree and the newest vote.
     pub votes: Vec<Vote>,
-    /// What the progress file proves.
+    /// How far the log once reached, according to the progress file.
     pub progress: Progress,
     /// The application's state has to be copied from another member first. This holds until the event
     /// [`StateArrived`](super::Event::StateArrived).
@@ -51,8 +51,7 @@ pub struct Recovered {
     pub relearn: Option<Position>,
     /// How much older the newest checkpoint is than the newest log file [XFER-32].
     pub checkpoint_lag: Duration,
-    /// The log files from the one that the restart began with to the current one, oldest first. At least one
-    /// [STOR-28].
+    /// The log files, oldest first, from the file at which recovery began to the current file. The list is never empty [STOR-28].
     pub logs: Vec<LogFileInfo>,
 }
 

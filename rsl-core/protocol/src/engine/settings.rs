@@ -17,23 +17,23 @@ pub struct Parameters {
     pub learn_port: u16,
     /// The protocol version at the start [PROTO-41].
     pub version: ProtocolVersion,
-    /// Postpones the own election after another member's new ballot. Legacy: m_newLeaderGracePeriodSec.
+    /// How long this replica postpones an election after it has promised another member's new ballot. Legacy: m_newLeaderGracePeriodSec.
     pub new_leader_grace_period: Duration,
     /// Longest pause between votes of an idle primary. Legacy: m_heartBeatIntervalSec.
     pub heartbeat_interval: Duration,
-    /// Silence after which a secondary stands for election. Legacy: m_electionDelaySec.
+    /// How long a secondary waits to hear from the primary before it starts an election. Legacy: m_electionDelaySec.
     pub election_delay: Duration,
-    /// Its randomization in percent, 0..=100. Legacy: m_electionRandomize.
+    /// The randomization of `election_delay` in percent, 0..=100. Legacy: m_electionRandomize.
     pub election_randomize_percent: u32,
-    /// Bound of that randomization. Legacy: m_maxElectionRandomizeSec.
+    /// The upper bound for the randomization of `election_delay`. Legacy: m_maxElectionRandomizeSec.
     pub max_election_randomize: Duration,
     /// Period of the status rounds. Legacy: m_initializeRetryIntervalSec.
     pub initialize_retry_interval: Duration,
-    /// Resending a Prepare to a peer that is not connected. Legacy: m_prepareRetryIntervalSec.
+    /// The pause before a Prepare is resent to a peer that is not connected. Legacy: m_prepareRetryIntervalSec.
     pub prepare_retry_interval: Duration,
-    /// Resending a vote to a peer that is not connected. Legacy: m_voteRetryIntervalSec.
+    /// The pause before a vote is resent to a peer that is not connected. Legacy: m_voteRetryIntervalSec.
     pub vote_retry_interval: Duration,
-    /// Resending to a connected peer. Legacy: m_receiveTimeoutSec.
+    /// The pause before a vote or Prepare is resent to a connected peer. Legacy: m_receiveTimeoutSec.
     pub receive_timeout: Duration,
     /// A vote without majority for this long makes the primary step down. Legacy: m_voteMaxOutstandingIntervalSec.
     pub vote_max_outstanding_interval: Duration,
@@ -45,7 +45,7 @@ pub struct Parameters {
     pub max_checkpoint_interval: Duration,
     /// Log size in bytes at which a new file is started. Legacy: m_maxLogLenMB.
     pub max_log_len: u64,
-    /// Its randomization in percent, 0..=100. Legacy: m_logLenRandomize.
+    /// The randomization of `max_log_len` in percent, 0..=100. Legacy: m_logLenRandomize.
     pub log_len_randomize_percent: u32,
     /// Bytes of votes kept while initializing. Legacy: m_maxCacheLengthMB.
     pub max_cache_len: u64,
@@ -65,21 +65,22 @@ pub struct Parameters {
     pub steps_down_in_place: bool,
     /// Limits the votes in flight.
     pub window: Window,
-    /// The bytes of old log files that may stay served for members that catch up. Twice the checkpoint's size may in any case.
+    /// How many bytes of old log files are kept for members that catch up. The limit in effect is at least twice the checkpoint's size.
     pub spare_logs: u64,
     /// This replica asks for leadership whenever it has followed another primary for a while.
     pub prefers_to_lead: bool,
-    /// The voting member with the highest hash asks for leadership, unless an operator has chosen the primary.
+    /// The voting member with the highest hash of its id and address asks for leadership, unless an operator has chosen the primary.
     pub spreads_primaries: bool,
     /// Elections take milliseconds, and an idle set writes nothing.
     pub fast_failover: bool,
-    /// A primary whose execution hangs steps down, and it slows its writes while no secondary is near.
+    /// A primary whose execution hangs steps down. A primary also slows its writes while every secondary's execution is far behind.
     pub watches_execution: bool,
     /// The length of the leases that this replica grants and asks for.
     pub read_lease: Option<Duration>,
-    /// A secondary saves a checkpoint only while no other one does.
+    /// A secondary saves a checkpoint only while no other secondary does.
     pub saves_in_turn: bool,
-    /// A full log file causes a checkpoint only once the log since the last one has half of its size.
+    /// A full log file causes a checkpoint only once the log written since the last checkpoint is at least half as large as that
+    /// checkpoint.
     pub spaces_checkpoints: bool,
     /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
     pub stores_state: bool,
@@ -90,7 +91,7 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// Those of a ported service that sets nothing.
+    /// The parameters of a ported service that changes no setting.
     #[must_use]
     pub const fn new(member: MemberId, learn_port: u16, version: ProtocolVersion) -> Parameters {
         Parameters {
@@ -134,7 +135,7 @@ impl Parameters {
         }
     }
 
-    /// A checkpoint of a state on disk is quick, so it needs no turn.
+    /// Whether the secondaries save their checkpoints one at a time. With a state on disk they need not, because the checkpoint is quick.
     pub(super) const fn takes_turns_to_save(&self) -> bool {
         self.saves_in_turn && !self.stores_state
     }
@@ -144,7 +145,7 @@ impl Parameters {
         prng.randomize(self.max_log_len, self.log_len_randomize_percent, self.max_log_len)
     }
 
-    /// Members with the same settings should not start their elections together [PROTO-123].
+    /// Randomizes `delay`, because members with the same settings should not start their elections together [PROTO-123].
     pub(super) fn random_election_delay(&self, delay: Duration, prng: &mut Prng) -> Duration {
         prng.randomize_duration(delay, self.election_randomize_percent, self.max_election_randomize)
     }

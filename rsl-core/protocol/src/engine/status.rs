@@ -21,7 +21,7 @@ pub struct Status {
     pub version: ProtocolVersion,
     /// The newest accepted vote.
     pub accepted: Position,
-    /// The configuration number in that vote.
+    /// The configuration number in the newest accepted vote.
     pub accepted_configuration: u32,
     /// The highest promised ballot.
     pub promised: Ballot,
@@ -35,7 +35,7 @@ pub struct Status {
     pub configuration: u32,
     /// The number of the configuration that belongs to the executed state.
     pub state_configuration: u32,
-    /// Members of that configuration.
+    /// The members of the configuration `state_configuration`.
     pub state_members: Arc<MemberSet>,
     /// The highest configuration number known to be defunct.
     pub defunct: u32,
@@ -49,13 +49,13 @@ pub struct Status {
     pub saving: bool,
     /// The member that owns the ballot of the newest accepted vote, if it is in the configuration [PROTO-126].
     pub current_primary: Option<MemberId>,
-    /// When the newest accepted vote was received or proposed; `None` if a restart found it in the log.
+    /// When the newest accepted vote was received or proposed; `None` if it was read from the log at startup.
     pub received_at: Option<Instant>,
-    /// The newest vote answer of each peer, while this replica was primary [PROTO-185].
+    /// The newest acknowledgement that each peer sent while this replica was primary [PROTO-185].
     pub votes: Vec<(MemberId, PeerVote)>,
 }
 
-/// The newest vote answer of a peer [PROTO-185].
+/// A peer's newest acknowledgement of a vote [PROTO-185].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerVote {
     /// When it arrived.
@@ -109,7 +109,7 @@ impl Engine {
         self.learner.is_learning()
     }
 
-    /// Whether the directory has got its right to vote in this run, as a founder.
+    /// Whether this replica has gained its right to vote as a founder since it started.
     #[must_use]
     pub fn has_founded(&self) -> bool {
         self.admission.has_founded()
@@ -140,7 +140,7 @@ impl Engine {
         self.cx.accepted.link().is_some()
     }
 
-    /// The position that the driver has to record as missing in the directory; a restart gets it as
+    /// The position that the driver has to record as missing in the directory; after a restart, it comes back as
     /// [`Recovered::relearn`](super::Recovered::relearn). The driver records a change before it performs the effects of the turn. `None`:
     /// nothing is missing.
     #[must_use]

@@ -60,7 +60,8 @@ impl Subscription {
         self.is_closed = true;
     }
 
-    /// The connection to the primary has ended. The heartbeat that answers the next request shows that the primary lives.
+    /// The connection to the primary has ended. The secondary subscribes again at once, because the answering heartbeat shows that the
+    /// primary lives.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.asks_at = cx.now;
     }

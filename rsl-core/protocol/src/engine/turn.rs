@@ -1,4 +1,4 @@
-//! The order of one turn, the commands of the application, and when the next turn is due.
+//! The order of the steps in one call of the engine (a turn), the commands of the application, and when the next turn is due.
 
 use super::context::Role;
 use super::core::Engine;
@@ -160,8 +160,8 @@ impl Engine {
             Event::Refuted(yes) => self.on_refuted(yes),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
-                // The vote after the state to save may be durable by this append. Save before the next proposal puts
-                // another record into the log [XFER-34].
+                // This append may have made durable the vote that a due checkpoint waits for. Save before the next proposal puts another
+                // record into the log [XFER-34].
                 self.checkpoints.request_save(
                     &self.cx,
                     &mut self.out,
@@ -198,7 +198,8 @@ impl Engine {
         let vote = self.proposer.unacknowledged_by(member).filter(|_| cx.role == Role::Primary);
         if let Some(vote) = vote {
             RareBranch::SentAgain.reached();
-            // Without their places, the member would take its own requests in the vote for those of other callers.
+            // Resend the positions of the member's forwarded batches too. Otherwise the member would not recognize its own requests in the
+            // vote.
             let batches = self.proposer.newest_batches_of(member);
             if !batches.is_empty() {
                 let placement = Placement { decree: vote.decree(), batches };

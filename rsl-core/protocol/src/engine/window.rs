@@ -1,8 +1,8 @@
 //! Several votes in flight (protocol version 7) [V7-11..V7-21].
 //!
-//! By the rules of versions 1 to 6, a primary proposes a vote when the one before it is chosen, so a vote proves that the
-//! one before it has passed. Version 7 separates the two: a vote names the vote before it and the last decree that has
-//! passed ([`Link`]). The log is then a chain, as in Raft:
+//! By the rules of versions 1 to 6, a primary proposes a vote only when the previous vote is chosen, so each vote proves that its
+//! predecessor has passed. Version 7 separates the two: a vote names the vote before it and the last decree that has passed ([`Link`]). The
+//! log is then a chain, as in Raft:
 //!
 //! - A replica accepts a vote only after the one that it is linked to. So equal last votes mean equal logs, and one
 //!   acknowledgement counts for all votes before it.
@@ -50,7 +50,7 @@ pub(super) struct LogWindow {
     unpassed: VecDeque<Vote>,
     /// The last vote that was logged for a decree that had passed already.
     repeated: Option<Position>,
-    /// The vote that has passed last in this run, if it is linked.
+    /// The last vote that has passed since this replica started, if that vote is linked.
     last_passed: Option<Vote>,
 }
 
@@ -98,18 +98,18 @@ impl Newest {
 /// Where a received vote belongs in this replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Before the newest vote, or its ballot is below the promise.
+    /// The vote comes before the newest vote, or its ballot is below the promise.
     Old,
     /// The log holds this vote already.
     Known,
-    /// It follows the newest vote, or replaces votes that have not passed.
+    /// The vote follows the newest vote, or replaces votes that have not passed.
     Next,
-    /// The log lacks votes before it.
+    /// The log lacks votes that precede this vote.
     Later,
 }
 
 impl LogWindow {
-    /// Takes the accepted votes between the last executed decree and the newest vote, which a restart has found.
+    /// Takes the accepted votes between the last executed decree and the newest vote, as they were recovered from the log.
     pub(super) fn keep_unpassed(&mut self, cx: &Context, votes: Vec<Vote>) {
         let last = votes.last().map_or(cx.passed, Vote::decree);
         let first = votes.first().map_or(cx.passed.next(), Vote::decree);

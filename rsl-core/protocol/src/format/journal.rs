@@ -1,4 +1,4 @@
-//! The journal that many replicas of a process share, and the file that leads from a data directory to it.
+//! The journal that many replicas of a process share, and the file in a data directory that names that journal.
 //!
 //! A journal file consists of blocks. Each block is written and synced as a whole, starts at a page boundary, and contains what
 //! several replicas have written to their logs.
@@ -15,21 +15,21 @@ const BLOCK_MAGIC: &[u8; 4] = b"RSLJ";
 const BLOCK_HEADER: usize = 24;
 const MARK_MAGIC: &[u8; 8] = b"RSLJMARK";
 
-/// Identifies one run of a replica in a journal. Every run gets another one, so that entries of an earlier run are never
-/// mistaken for its own.
+/// Identifies one run of a replica, from its start to its stop, in a journal. Each run gets a new key, so that the replica never mistakes
+/// entries of an earlier run for current entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JournalKey(pub [u8; 16]);
 
 /// Bytes that a replica has written to one of its logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalEntry {
-    /// The run of the replica.
+    /// Identifies the replica that wrote the entry, and which of its runs.
     pub key: JournalKey,
     /// The name of the log.
     pub log: Decree,
     /// The place in the log.
     pub offset: u64,
-    /// The bytes, which are whole records. An entry without bytes means that the run has ended cleanly.
+    /// The bytes, which are whole records. An entry without bytes means that the replica has stopped cleanly.
     pub bytes: Bytes,
 }
 
@@ -38,8 +38,8 @@ pub const fn journal_id(number: u64) -> u64 {
     number >> 32
 }
 
-/// What a journal file says about itself and its neighbours, so that a start notices a missing or shortened file. A
-/// note is an entry without bytes. Releases that know no notes read it as the end of an unknown run.
+/// What a journal file says about itself and its neighbours, so that recovery can detect a missing or shortened file. A note is an entry
+/// without bytes. Releases that know no notes read it as the end of an unknown run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileNote {
     /// This file has at least this many bytes.
@@ -75,7 +75,7 @@ impl FileNote {
     }
 }
 
-/// A block under construction. It keeps its memory for the next one.
+/// A block under construction. It keeps its memory for the next block.
 #[derive(Debug)]
 pub struct JournalBlock(Vec<u8>);
 
@@ -177,9 +177,9 @@ impl JournalBlock {
 /// The contents of `journal.dat`: where the newest records of the directory may be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalMark {
-    /// The run of the replica.
+    /// The key that the replica's entries have in the journal.
     pub key: JournalKey,
-    /// The number of the journal file at the start of the run. Earlier ones contain none of its entries.
+    /// The number of the journal file that was current when the replica started. Earlier files contain no entry with `key`.
     pub since: u64,
     /// The directory of the journal.
     pub journal: String,

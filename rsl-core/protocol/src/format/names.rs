@@ -16,12 +16,12 @@ pub const DEFUNCT_FILE: &str = "defunct.txt";
 pub const PROMISE_FILE: &str = "promise.dat";
 /// The file that names the set, member and addresses of the directory [V7-25]. Legacy replicas do not know it.
 pub const IDENTITY_FILE: &str = "identity.dat";
-/// The file that names the journal with the newest records of the directory. A clean end removes it.
+/// The file that names the journal with the newest records of the directory. The replica removes the file when it stops cleanly.
 pub const JOURNAL_FILE: &str = "journal.dat";
 /// The file that exists while a legacy replica must not start. A legacy replica takes the file for a log, finds no
 /// number in its name, and fails before it changes anything [STOR-5].
 pub const LEGACY_GUARD_FILE: &str = "journal.log";
-/// The sub-directory for temporary files. A start empties it [STOR-3].
+/// The sub-directory for temporary files. The replica empties it at startup [STOR-3].
 pub const TEMP_DIRECTORY: &str = "Temp";
 /// The file that a replica locks while it uses the directory [DEC-26].
 pub const LOCK_FILE: &str = "rsl.lock";
@@ -106,7 +106,7 @@ fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
 pub enum LegacyName {
     /// It ignores the file.
     Ignored,
-    /// It uses the file as this one. Only the number at the start counts, whatever follows.
+    /// The legacy replica takes the file for this log or checkpoint. Only the number at the start of the name counts, whatever follows.
     File(FileName),
     /// It fails to start.
     Fatal,

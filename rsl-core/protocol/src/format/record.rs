@@ -126,7 +126,7 @@ impl Record {
         }
     }
 
-    /// Appends the record to `out`, which must end at a page boundary, and pads it with zeroes to the next one.
+    /// Appends the record to `out`, which must end at a page boundary, and pads the record with zeroes to the next page boundary.
     ///
     /// # Errors
     /// Those of [`Record::encode`]. `out` then remains unchanged.

@@ -136,7 +136,7 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Whether the command at this position may be the cause.
+    /// Whether the command at this position may be the reason that the work is unfinished.
     #[must_use]
     pub fn covers(self, position: CommandPosition) -> bool {
         self.decree == position.decree && self.index.is_none_or(|index| index == position.index)
@@ -147,13 +147,13 @@ impl Unfinished {
 /// outdated note must never cause a command to be skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionNote {
-    /// A decree that the application has applied completely, in this run or an earlier one.
+    /// A decree that the application has applied completely, before or after the last restart.
     pub applied: Decree,
-    /// A start is executing the log, or the process has ended during that execution.
+    /// The replica is executing its log at startup, or the process ended during that execution.
     pub is_starting: bool,
     /// What the application was applying last, and has not finished.
     pub unfinished: Option<Unfinished>,
-    /// The reason, if the application has failed there.
+    /// The reason, if the application failed at the place in `unfinished`.
     pub why: String,
 }
 

@@ -12,7 +12,7 @@ pub trait ReadAt {
     /// Number of bytes.
     ///
     /// # Errors
-    /// Of the device.
+    /// Those of the device.
     fn size(&self) -> io::Result<u64>;
 
     /// Reads into `into` from `offset`. Returns fewer bytes than requested only at the end.
@@ -128,7 +128,7 @@ pub struct LogScanner<'a, S: ?Sized> {
     at: u64,
     /// The bytes that were read ahead.
     window: Vec<u8>,
-    /// Their offset in the log.
+    /// The offset of `window` in the log.
     window_at: u64,
     /// Whether the log was written over zeroes. `None` counts as no, until the scanner reads a linked vote.
     over_zeroes: Option<bool>,
@@ -203,7 +203,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         };
         let padded = round_to_page(u64::from(raw.length));
         let tail = TailRecord { header: raw.header, id, length: raw.length };
-        // Compared in 64 bits, before anything of that length is allocated [HARD-37].
+        // The length is compared in 64 bits, before anything of that length is allocated [HARD-37].
         if padded > remaining {
             return Ok(self.end(Tail::Torn(tail)));
         }

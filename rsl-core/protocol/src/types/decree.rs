@@ -10,13 +10,13 @@ impl Decree {
     /// The decree of a replica without a history.
     pub const ZERO: Decree = Decree(0);
 
-    /// The next decree. The highest one returns itself.
+    /// The next decree. Saturates at the highest decree.
     #[must_use]
     pub const fn next(self) -> Decree {
         Decree(self.0.saturating_add(1))
     }
 
-    /// The previous decree. Zero returns itself.
+    /// The previous decree. Saturates at zero.
     #[must_use]
     pub const fn previous(self) -> Decree {
         Decree(self.0.saturating_sub(1))

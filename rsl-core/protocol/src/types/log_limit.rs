@@ -62,7 +62,8 @@ impl<K: Ord> LogLimit<K> {
     }
 }
 
-/// A [`LogLimit`] for each topic, so that many causes of one line silence no other line. The topics must come from a fixed list.
+/// A [`LogLimit`] for each topic, so that a topic with many keys does not suppress the lines of other topics. The topics must come from a
+/// fixed list.
 #[derive(Clone, Debug)]
 pub struct TopicLimits<T, K>(BTreeMap<T, LogLimit<K>>);
 

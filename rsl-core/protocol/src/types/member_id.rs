@@ -91,8 +91,8 @@ impl MemberId {
         MemberId { length: digits.len().try_into().unwrap_or(20), bytes }
     }
 
-    /// Whether versions 1 to 3 can encode the id, so that a reader gets the same one: it is empty, or a
-    /// positive decimal number without leading zeroes [WIRE-65].
+    /// Whether versions 1 to 3 can encode the id, so that a reader gets the same id back. Such an id is empty, or a positive decimal number
+    /// without leading zeroes [WIRE-65].
     #[must_use]
     pub fn is_canonical_number(&self) -> bool {
         self.as_number().is_some_and(|number| MemberId::from_number(number) == *self)

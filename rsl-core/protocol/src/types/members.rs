@@ -13,7 +13,7 @@ pub const MAX_HOST_NAME: usize = 255;
 /// Longest cookie of a member set in bytes [WIRE-72].
 pub const MAX_MEMBER_SET_COOKIE: usize = 8192;
 
-/// The end of the host name of a member that does not vote. It is text, so that every format and every language carries it.
+/// The suffix of a host name that marks a member as non-voting. It is text, so that every format and every language carries it.
 pub const NON_VOTING: &str = "#non-voting";
 
 /// A member and its addresses.
@@ -46,7 +46,7 @@ impl Node {
         !self.host_name.ends_with(NON_VOTING.as_bytes())
     }
 
-    /// The same member with or without a vote.
+    /// The same member, as a voting or a non-voting member.
     #[must_use]
     pub fn voting(&self, yes: bool) -> Node {
         if self.is_voting() == yes {
@@ -158,7 +158,7 @@ impl MemberSet {
         self.nodes.iter().filter(|node| node.is_voting())
     }
 
-    /// Whether the voting members that `count` are a majority.
+    /// Whether the voting members for which `count` returns true are a majority.
     pub fn has_majority(&self, count: impl Fn(MemberId) -> bool) -> bool {
         2 * self.voters().filter(|node| count(node.id)).count() > self.voters().count()
     }

@@ -12,30 +12,30 @@ macro_rules! branches {
         }
 
         impl RareBranch {
-            /// All of them.
+            /// Every rare branch.
             pub const ALL: &[RareBranch] = &[$(RareBranch::$name,)*];
         }
     };
 }
 
 branches! {
-    /// A directory votes because the primary knew it before its member was added.
+    /// A replica may vote, because the primary knew its process before the member was added.
     AdmittedAsKnown,
-    /// A directory votes again because all other members have answered.
+    /// A replica that may have lost data votes again, because all other members have answered.
     Returned,
-    /// A damaged log counts as sound again, because it holds its newest vote.
+    /// A damaged log counts as complete again, because the replica has relearned the log's newest vote.
     RelearnedAll,
     /// A set or a configuration begins with all its members.
     BeganWithAll,
     /// A set begins with a majority of its founders.
     BeganWithMajority,
-    /// A directory votes because an operator vouches for it.
+    /// A replica votes because an operator vouches for it.
     Vouched,
-    /// A directory does not found a set, because a member of another set has contacted it.
+    /// A replica does not found a set, because a member of another set has contacted it.
     FoundingRefused,
-    /// A directory waits, because too many others have lost something as well.
+    /// A replica that may have lost data does not vote yet, because too many other members may have lost data too.
     TooFewSound,
-    /// A directory waits until a change of members is decided.
+    /// A replica that may have lost data waits until a change of members is decided.
     AwaitedChange,
     /// Answers to inquiries are void, because they may be older than another member's loss of data.
     AskedAgain,
@@ -47,21 +47,21 @@ branches! {
     ChosenByAnswer,
     /// A learner continues over a re-proposal that the log of its source lacks.
     LearnedOverReproposal,
-    /// A learner needs the checkpoint of its source, because the log alone proves nothing.
+    /// A learner needs the checkpoint of its source, because the source's log alone does not show which votes were chosen.
     LearnedOverCheckpoint,
     /// A learner adds a synthetic vote between two ballots.
     SyntheticVote,
-    /// A start finds that the logs are missing, or end before its own checkpoint.
+    /// At startup, a replica finds that the logs are missing, or end before its own checkpoint.
     LogsMissing,
-    /// A start finds less than the progress file names.
+    /// At startup, a replica finds that its log is shorter than the progress file says.
     Shortfall,
-    /// A start sets a damaged log aside.
+    /// At startup, a replica sets a damaged log aside.
     LogRepaired,
-    /// A start finds a gap that only an unusable checkpoint covers.
+    /// At startup, a replica finds a gap in its logs that only an unusable checkpoint covers.
     GapInLogs,
-    /// A start finds complete records after a torn one.
+    /// At startup, a replica finds complete records after a torn one.
     RecordsAfterTorn,
-    /// A start replaces a damaged promise file.
+    /// At startup, a replica replaces a damaged promise file.
     PromiseRepaired,
     /// Log files before the checkpoint stay served for a member that catches up.
     LogsKept,
@@ -89,21 +89,21 @@ branches! {
     Throttled,
     /// A primary outbids the promise of a member without giving up its leadership.
     Outbid,
-    /// A primary begins a new term, because the present term has no room for another run of a member.
+    /// A primary begins a new term, because a member has restarted more often than the primary can remember in one term.
     TermRenewed,
     /// A primary whose execution has fallen behind hands over to a member that has kept up.
     BacklogHandedOver,
-    /// A primary changes the members on the way to the wanted ones.
+    /// A primary changes the configuration as one step towards the members that an operator wants.
     ChangedForWish,
-    /// A primary that is not among the wanted voters hands over first.
+    /// A primary hands over its leadership, because it is not among the voters that an operator wants.
     LeftForWish,
     /// A vote is sent again on a new connection.
     SentAgain,
     /// A connection is replaced, because its questions get no answer.
     Redialed,
-    /// A directory votes because a primary has got later decrees chosen without it.
+    /// A replica that may have lost data votes, because a primary has got later decrees chosen without it.
     AdmittedAsServed,
-    /// Another member remembers more of a directory than the directory holds.
+    /// Another member remembers that a directory held more than it holds now.
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
@@ -123,7 +123,7 @@ branches! {
     StateTaken,
     /// The members agree to skip a command.
     SkipAgreed,
-    /// A primary leaves a digest to the secondaries.
+    /// A primary asks the secondaries to compute a digest in its place.
     DigestDelegated,
     /// The secondaries alone have not agreed on a digest.
     DelegationFailed,

@@ -4,7 +4,7 @@ use std::fmt::{self, Display, Write};
 
 /// Displays a value on one line: line breaks become `\n` and `\r`, other control characters except the tab `\u001b` and so on.
 ///
-/// Member ids, host names and paths may contain any character. Whatever writes lines for people applies this to each whole line.
+/// Member ids, host names and paths may contain any character. Code that writes lines for people applies `Escaped` to each whole line.
 /// Backslashes stay, so escaping twice changes nothing, and JSON keeps its meaning.
 #[derive(Clone, Copy, Debug)]
 pub struct Escaped<T>(pub T);

@@ -15,7 +15,7 @@ use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
 /// The size of the magic and the length.
 pub const HEAD: usize = 12;
-/// The most members in a list of wanted ones.
+/// The most members that an operator can list as the wanted members.
 pub const MAX_LISTED: usize = 64;
 /// The longest request. It has room for `MAX_LISTED` members with the longest host names.
 pub const MAX_REQUEST: u32 = 32 << 10;
@@ -49,7 +49,8 @@ pub enum Request {
     /// Has a primary copy a checkpoint of this decree or a later one from another member. A replica that is not
     /// primary, or is the only voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
-    /// Sends a state on disk, if it has executed this decree. It needs no permission, like the copy of a checkpoint.
+    /// Sends the application's state on disk, if the replica has executed this decree. The request needs no permission, like the copy of a
+    /// checkpoint.
     State(Decree),
     /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like those
     /// requests, with two more fields that earlier releases ignore.
@@ -76,12 +77,12 @@ pub enum Request {
     Findings,
     /// Has the primary ask all members for a digest of their state.
     Check,
-    /// Gives up the state of the application, and copies that of this member.
+    /// Discards the state of the receiver's application, and copies the state of the named member.
     TakeState(MemberId),
-    /// Declares this member's state the right one, for a few seconds. The tool repeats the request until the other
-    /// members have that state.
+    /// Declares the receiver's state the right one, for a few seconds. The tool repeats the request until the other members have that
+    /// state.
     ChooseState,
-    /// Has the primary set the time of the set to that of a majority of the clocks.
+    /// Has the primary reset the time of the set to the time that a majority of the members' clocks show.
     ResetTime,
     /// Changes the wanted members. Any member takes this request. The answer is [`Wanted`] when the wanted members are
     /// recorded or reached. Otherwise the answer is [`Answer::Waits`] after a few seconds, and the tool has to repeat
@@ -109,13 +110,13 @@ pub enum Edit {
     Promote(MemberId),
     /// Removes a member.
     Remove(MemberId),
-    /// Takes a member's right to vote.
+    /// Takes away a member's right to vote.
     Demote(MemberId),
     /// Gives a member the address of this node. Whether the member votes does not change.
     Move(Node),
-    /// Makes these the members.
+    /// Replaces the members with this list.
     Set(Vec<Node>),
-    /// Ends an unfinished change, and returns to the members from before it. Only a [`Request::Wish`] has it.
+    /// Ends an unfinished change, and returns to the members from before that change. Only a [`Request::Wish`] can carry this edit.
     Cancel,
 }
 
@@ -123,7 +124,7 @@ pub enum Edit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
-    /// To [`Request::Describe`].
+    /// The answer to [`Request::Describe`].
     Description(Box<Description>),
     /// The request is done, or begun.
     Done,
@@ -136,13 +137,13 @@ pub enum Answer {
     /// The state after this decree follows, in pieces that each have a length and a checksum. The other fields are the
     /// number and the members of the state's configuration.
     State(Decree, u32, MemberSet),
-    /// To [`Request::Findings`].
+    /// The answer to [`Request::Findings`].
     Findings(Box<Findings>),
-    /// To [`Request::Wanted`].
+    /// The answer to [`Request::Wanted`].
     Wanted(Box<Wanted>),
     /// The wanted members are not recorded yet, for this reason.
     Waits(Obstacle),
-    /// The request for other members has ended without success, for this reason.
+    /// The request to change the members has ended without success, for this reason.
     Refused(Obstacle),
 }
 
@@ -203,7 +204,7 @@ pub struct Description {
     pub checkpoint: Decree,
     /// Why the replica is not ready. Empty if it is ready.
     pub unready: String,
-    /// Its setting `admin`. Empty if that is off.
+    /// The replica's setting `admin`. Empty if the setting is off.
     pub admin: String,
     /// On a primary: the members that have acknowledged a vote lately, with the decree.
     pub followers: Vec<(MemberId, Decree)>,
@@ -212,7 +213,7 @@ pub struct Description {
 /// The size of the request or answer that begins with `head`.
 ///
 /// # Errors
-/// If it is none, or is longer than `limit`.
+/// If `head` does not begin a request or an answer, or the message is longer than `limit`.
 pub fn size(head: &[u8; HEAD], limit: u32) -> Result<usize, DecodeError> {
     let [magic @ .., a, b, c, d] = *head;
     let length = u32::from_le_bytes([a, b, c, d]);
@@ -225,7 +226,7 @@ pub fn size(head: &[u8; HEAD], limit: u32) -> Result<usize, DecodeError> {
 /// Reads the bytes of a request or an answer.
 ///
 /// # Errors
-/// If it is none, is longer than `limit`, or the stream fails.
+/// If the bytes are neither a request nor an answer, if they exceed `limit`, or if the stream fails.
 pub fn read_frame(stream: &mut dyn Read, limit: u32) -> io::Result<Bytes> {
     let mut head = [0; HEAD];
     stream.read_exact(&mut head)?;
@@ -338,7 +339,7 @@ impl Request {
         }
     }
 
-    /// Its bytes.
+    /// Encodes the request.
     ///
     /// # Errors
     /// If a host name is too long.
@@ -392,7 +393,7 @@ impl Request {
         }
     }
 
-    /// Decodes as many bytes as [`size`] has said.
+    /// Decodes a request. `bytes` has the length that [`size`] has returned.
     ///
     /// # Errors
     /// If they are malformed, or of an unknown kind.
@@ -444,7 +445,7 @@ impl Answer {
         Answer::decode(&read_frame(stream, MAX_ANSWER)?).map_err(io::Error::other)
     }
 
-    /// Its bytes.
+    /// Encodes the answer.
     ///
     /// # Errors
     /// If a member set cannot be encoded.
@@ -476,7 +477,7 @@ impl Answer {
         }
     }
 
-    /// Decodes as many bytes as [`size`] has said. Fields of later releases at the end are ignored.
+    /// Decodes an answer. `bytes` has the length that [`size`] has returned. Fields of later releases at the end are ignored.
     ///
     /// # Errors
     /// If they are malformed, or of an unknown kind.

@@ -13,16 +13,16 @@ use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, Set
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
-/// The first bytes of the statement. The statement follows the trailer's checksum, because earlier releases would read
-/// a longer trailer as one with a lane.
+/// The first bytes of the statement, which describes the sender's configuration and history. The statement follows the trailer's checksum,
+/// because earlier releases would read a longer trailer as one with a lane.
 const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
-/// The size of the passed decree, which follows them in some answers.
+/// The size of the passed decree, which follows the common fields in some answers.
 const PASSED: u16 = 8;
 /// The value that fills the field of the passed decree when a message has no such decree, but further fields follow.
 const NOT_PASSED: Decree = Decree(u64::MAX);
-/// The size of the address of a lane.
+/// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
 /// The size of the voting status. It is the last field, and is too short for earlier releases to mistake it for a lane.
 const VOTING_STATUS: u16 = 16;
@@ -59,7 +59,7 @@ pub struct Announcement {
     pub learn_port: u16,
     /// In a StatusResponse: the sender has got its vote of this decree chosen. Only earlier releases read it.
     pub passed: Option<Decree>,
-    /// The sender's end of a lane that it offers or accepts on this connection.
+    /// The sender's end of a lane (an additional, faster connection) that the sender offers or accepts on this connection.
     pub lane: Option<LaneAddress>,
     /// Whether the sender's directory may vote. Earlier releases send no voting status, and know no
     /// [summaries](super::Named::Summary).
@@ -84,7 +84,8 @@ pub enum VotingStatus {
     },
 }
 
-/// What the other end of a lane needs to connect to this one. Each kind of lane has its own format.
+/// The address of one end of a lane, which is an additional, faster connection between two replicas. The other end needs the address to
+/// connect. Each kind of lane has its own format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneAddress(pub [u8; LANE as usize]);
 
@@ -105,7 +106,7 @@ impl Announcement {
     pub const OPERATIONS: u64 = 8;
     /// The feature bit of replicas that send and know [receipts](super::Named::Receipt).
     pub const RECEIPTS: u64 = 16;
-    /// The feature bit of replicas that know [wishes](super::Named::MemberNote) for other members.
+    /// The feature bit of replicas that understand [notes](super::Named::MemberNote) about the members that an operator wants.
     pub const WISHES: u64 = 32;
     /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
     pub const KEYS: u64 = 64;
@@ -147,7 +148,7 @@ impl Announcement {
         message.traits().has_announcement && !message.header().member.is_empty()
     }
 
-    /// The newest vote of a primary, if this answer of the primary says that it is chosen.
+    /// The newest vote of a primary, if `message` is the primary's status answer and says that the vote is chosen.
     #[deprecated(
         note = "earlier releases may announce a `passed` from after the answer; the engine reads the answer itself"
     )]
@@ -222,7 +223,7 @@ impl Announcement {
         if checksum(fields).to_le_bytes() != *sum {
             return None;
         }
-        // The checksum of the packet covers the statement.
+        // The statement has no checksum of its own, because the packet's checksum covers it.
         let stated = bytes.slice_ref(rest[length.into()..].strip_prefix(STATEMENT).unwrap_or_default());
         let mut stated = Reader::new(&stated);
         let statement = Statement::read(&mut stated).ok();

@@ -1,4 +1,5 @@
-//! The bodies of parcels. Fields travel in the order in which they are declared; a new one is an `Option` at the end [V7-31].
+//! The bodies of parcels, which are messages that only this library knows. Fields travel in the order in which they are declared; a new
+//! field is an `Option` at the end [V7-31].
 
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ bodies! {
     /// Identifies a batch of forwarded requests. It is embedded in other bodies, so no field can be added.
     #[derive(Copy)]
     pub struct BatchId {
-        /// The run of the sender.
+        /// The sender's run number, which it draws anew at each start.
         pub run: u64,
         /// The number of the batch. It counts from 1 in each term.
         pub number: u64,
@@ -74,37 +75,38 @@ bodies! {
         pub batches: Vec<(BatchId, u32)>,
     }
 
-    /// Repeats a member's statement about once a second while its log grows, and says how far that log reaches.
+    /// Repeats a member's statement (its configuration and history), and says how far its log reaches. The member sends a summary about
+    /// once a second while its log grows.
     #[non_exhaustive]
     pub struct Summary {
-        /// The incarnation in the member's announcement.
+        /// The incarnation (the random number of the process) in the member's announcement.
         pub incarnation: u64,
         /// The generation of the member's directory [V7-46].
         pub generation: u64,
         /// A chosen decree that the member's log holds durably. 0 while the member may not vote.
         pub held: Decree,
-        /// For receivers of a release without statements: the hash of the member's history after some decrees of its
+        /// For receivers of a release that does not know the field `statement`: the hash of the member's history after some decrees of its
         /// configuration, in ascending order.
         pub checksums: Vec<(Decree, u64)>,
         /// The member wants to copy a checkpoint of this decree or a later one, because its files were deleted. It is 0
         /// if the member wants none.
         pub wants_checkpoint: Decree,
-        /// Where the clients of its service reach it.
+        /// The address at which clients reach the member's service.
         pub client_address: Option<Bytes>,
-        /// Its configuration and its history.
+        /// The member's configuration and history.
         pub statement: Option<Statement>,
-        /// The [rank](super::Reach::rank) of the ballot of its newest durable entry.
+        /// The [rank](super::Reach::rank) of the ballot of the member's newest durable entry.
         pub ballot: Option<u64>,
     }
 
-    /// What the members tell each other several times a second while an operator wants other members [V7-56].
+    /// What the members tell each other several times a second while an operator wants to change the members [V7-56].
     #[non_exhaustive]
     pub struct MemberNote {
         /// The number of the sender's configuration. The other fields refer to that configuration.
         pub configuration: u32,
         /// The sender may vote, and has applied nearly everything.
         pub is_ready: bool,
-        /// A caller waits at the sender, which therefore wants notes in return.
+        /// A caller at the sender waits for a change of the members, so the sender wants notes in return.
         pub is_asking: bool,
         /// For the primary: the members that the sender's caller wants.
         pub offer: Option<WishOffer>,
@@ -128,8 +130,8 @@ bodies! {
         pub has_state: bool,
         /// The members whose notes reach the sender, each with the `round` of its last note.
         pub heard: Vec<(MemberId, u64)>,
-        /// From the primary: for each member, a `round` after which a majority has followed the primary in this
-        /// configuration, with no change under way.
+        /// From the primary: for each member, the `round` of one of that member's notes. Since that note, a majority has followed the
+        /// primary in this configuration, with no change under way.
         pub confirmed: Vec<(MemberId, u64)>,
     }
 
@@ -137,7 +139,7 @@ bodies! {
     pub struct WishOffer {
         /// The wanted members, with the application's configuration cookie.
         pub members: MemberSet,
-        /// The wish is recorded even if the new voters have no working majority.
+        /// The wanted members are recorded even if the new voters have no working majority.
         pub is_patient: bool,
         /// The change is made even if the new voters have no working majority.
         pub is_forced: bool,
@@ -148,7 +150,7 @@ bodies! {
     /// What a member that runs a `Replicated` tells each of the others about its application and its clock.
     #[non_exhaustive]
     pub struct ServiceReport {
-        /// The incarnation in the sender's announcement.
+        /// The incarnation (the random number of the process) in the sender's announcement.
         pub incarnation: u64,
         /// The sender's monotonic clock. Later reports of a process have later times.
         pub sent_at: Instant,
@@ -160,7 +162,7 @@ bodies! {
         pub clock: u64,
         /// The time that a majority of the clocks has reached, if the sender hears a majority. Otherwise 0.
         pub majority_clock: u64,
-        /// Its running checksum of the answers after some decrees, in ascending order.
+        /// The sender's running checksum of the answers after some decrees, in ascending order.
         pub answers: Vec<(Decree, u64)>,
         /// The running checksum of the answers after single commands, around the first command that the receiver has
         /// answered differently.
@@ -177,11 +179,11 @@ bodies! {
         /// The sender wants a digest after this decree, which is the decree of its newest checkpoint or of a digest
         /// that it has left out.
         pub wants_digest_after: Option<Decree>,
-        /// Why the sender's last checkpoint has failed: in the application's `save`, or in the proof.
+        /// Why the sender's last checkpoint has failed: in the application's `save`, or in the check of the saved checkpoint.
         pub failed_proof: Option<Bytes>,
         /// What the sender knows about its state. Releases before 1.2.0 do not send this field.
         pub state: Option<StateReport>,
-        /// How long its last digest has taken [V7-65].
+        /// How long the sender took to compute its last digest [V7-65].
         pub digest_took: Option<Duration>,
     }
 
@@ -202,7 +204,7 @@ bodies! {
         pub is_chosen: bool,
         /// The sender's log says that the commands up to this decree need no check for unknown fields [V7-53].
         pub readable_through: Decree,
-        /// The last decree in its log when its process started.
+        /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,
         /// If `digest_scheme` is not 0, the report's `digests` travel here between members.
         /// `ServiceReport::with_digests_moved` says why.
@@ -216,18 +218,18 @@ bodies! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Reminder {
-        /// The incarnation in the announcement that this reminder answers.
+        /// The incarnation (the random number of the process) in the announcement that this reminder answers.
         pub incarnation: u64,
         /// The highest generation that the receiver has announced.
         pub generation: u64,
         /// A chosen decree that the receiver's log has held in that generation.
         pub held: Decree,
-        /// Why the sender refuses the receiver. `None` if the receiver's directory is in doubt: it has passed the
-        /// check, and only has to learn the generation.
+        /// Why the sender refuses the receiver. `None` if the receiver's directory is new or may have lost data. Such a receiver has passed
+        /// the check, and only has to learn the generation.
         pub refusal: Option<Refusal>,
         /// The sender's configuration, and its history at the decrees that the receiver has stated.
         pub statement: Option<Statement>,
-        /// The [rank](super::Reach::rank) of the ballot that the receiver has reported with that decree.
+        /// The [rank](super::Reach::rank) of the ballot that the receiver has reported with the decree `held`.
         pub ballot: Option<u64>,
         /// Replaces `held` if the receiver's present process has reported the decree. Earlier releases compare `held`
         /// with their log at the start of the process, and would wrongly conclude that their directory is an old copy.

@@ -50,7 +50,7 @@ static POWERS: [u64; 64] = {
     powers
 };
 
-/// Up to this length, as of a packet header or a typical answer, a table is faster than setting up the vector instructions.
+/// Up to this length, a table is faster than setting up the vector instructions. Packet headers and typical answers are that short.
 const SHORT: usize = 24;
 
 /// The product of each lowest byte of the register and x^8.
@@ -228,8 +228,7 @@ mod tests {
             prop_assert_eq!(digest.finalize(), whole);
         }
 
-        /// [WIRE-55] [WIRE-57]: the register is 0 behind the stored checksum, and a leading 0x80 replaces the
-        /// initial register.
+        /// [WIRE-55] [WIRE-57]: the register is 0 after the stored checksum, and a leading 0x80 replaces the initial register.
         #[test]
         fn equivalent_forms_hold(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let sum = checksum(&bytes);

@@ -1,4 +1,4 @@
-//! The names that earlier releases had for parcels, as adapters over [`Named`].
+//! The names that earlier releases had for parcels (messages that only this library knows), as adapters over [`Named`].
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::types::{Decree, Instant, ProtocolVersion};
 /// The contents of a parcel. [`Named`] has these and all other messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parcel {
-    /// The primary lives.
+    /// The primary is alive.
     Pulse(Pulse),
     /// The answer to a pulse.
     Follows(Follows),
@@ -18,9 +18,9 @@ pub enum Parcel {
     Chosen(Decree),
     /// Requests for the primary.
     Writes(BatchId, Vec<Bytes>),
-    /// The vote of this decree has these batches, each from the request with this index on.
+    /// The vote of this decree contains these batches. Each batch is listed with the index of its first request.
     Placed(Decree, Vec<(BatchId, u32)>),
-    /// The primary has seen the batches up to this one before.
+    /// The primary has already received this batch and all earlier batches.
     Repeated(BatchId),
     /// The primary has no room for this batch, and will never propose it.
     Refused(BatchId),

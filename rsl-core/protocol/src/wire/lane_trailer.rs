@@ -1,5 +1,5 @@
-//! How a learner offers a lane, and how the server accepts it. Both send the same trailer: the learner after the fields
-//! of its request, and the server before its answer.
+//! How a learner offers a lane (an additional, faster connection, such as RDMA), and how the server accepts the offer. Both send the same
+//! trailer: the learner after the fields of its request, and the server before its answer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -28,12 +28,12 @@ pub fn read_lane_trailer(bytes: &[u8]) -> Option<LaneAddress> {
     (checksum(fields).to_le_bytes() == *sum).then(|| LaneAddress(*address.first_chunk().expect("32 bytes")))
 }
 
-/// Whether a trailer can begin with these bytes. No answer of a learn port does.
+/// Whether a trailer can begin with these bytes. No answer of a learn port begins like a trailer.
 pub fn may_be_lane_trailer(bytes: &[u8]) -> bool {
     bytes.iter().zip(MAGIC).all(|(byte, magic)| byte == magic)
 }
 
-/// Adds an offer to an encoded request.
+/// Adds the offer of a lane to an encoded request.
 pub fn offer_lane(request: &Bytes, lane: &LaneAddress) -> Bytes {
     let mut out = BytesMut::from(&request[..]);
     out.put_slice(&lane_trailer(lane));
@@ -42,7 +42,7 @@ pub fn offer_lane(request: &Bytes, lane: &LaneAddress) -> Bytes {
     out.freeze()
 }
 
-/// The offer in a request, which was decoded from `bytes`.
+/// The lane offered in a request, which was decoded from `bytes`.
 pub fn offered_lane(message: &Message, bytes: &[u8]) -> Option<LaneAddress> {
     read_lane_trailer(bytes.get(usize::try_from(message.encoded_len()).ok()?..)?)
 }

@@ -33,7 +33,7 @@ pub enum MessageId {
     DefunctConfiguration = 11,
     /// Invites a replica to a later configuration.
     Join = 12,
-    /// Asks for such an invitation.
+    /// Asks for a `Join`, the invitation to a later configuration.
     JoinRequest = 13,
     /// Proposes the first member set.
     Bootstrap = 14,
@@ -72,14 +72,14 @@ pub struct Header {
     pub checksum: u64,
     /// The sender; in a vote, the proposer.
     pub member: MemberId,
-    /// The decree. Section 5.1 of wire.md says for each message which one.
+    /// The decree. Section 5.1 of wire.md says which decree each message carries.
     pub decree: Decree,
     /// The number of the sender's configuration. Messages below version 3 do not carry it and are read as
     /// configuration 1.
     pub configuration: u32,
     /// The ballot.
     pub ballot: Ballot,
-    /// The application's number in vote answers; 0 below version 6 [WIRE-78].
+    /// The vote payload: a number that the application attaches to acknowledgements of votes. 0 below version 6 [WIRE-78].
     pub payload: u64,
 }
 
@@ -148,7 +148,7 @@ pub struct StatusResponse {
     pub header: Header,
     /// The decree and ballot of the query that this answers.
     pub query: Position,
-    /// How long ago that vote was received, in milliseconds [WIRE-95].
+    /// How long ago the sender received its newest vote, in milliseconds [WIRE-95].
     pub last_received_ago: i64,
     /// The log and checkpoint that others can fetch from the sender.
     pub log: LogRange,
@@ -182,7 +182,8 @@ pub struct Join {
 }
 
 impl Join {
-    /// The run of the invited member that the sender knew before the change, or 0. It travels in place of the checksum [V7-29].
+    /// The run number that the invited member drew at its start, if the sender knew it before the members changed. Otherwise 0. The number
+    /// travels in place of the checksum [V7-29].
     #[must_use]
     pub const fn known_run(&self) -> u64 {
         self.header.checksum

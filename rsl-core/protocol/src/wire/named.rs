@@ -1,7 +1,7 @@
-//! Every message under its own name.
+//! Gives every kind of message its own name, including the kinds that travel inside a legacy message.
 //!
 //! [`Message`] is the envelope: it has the fourteen ids that legacy replicas know, and our own messages travel inside some of them.
-//! `Named::from` opens it, and `Message::from` packs it. Only this module knows how.
+//! `Named::from` opens an envelope, and `Message::from` packs one. Only this module knows how.
 //!
 //! # How to add a message
 //!
@@ -39,10 +39,10 @@ macro_rules! messages {
         parcels { $($(#[$parcel_doc:meta])* $number:literal => $parcel:ident($body:ty): $parcel_traits:expr,)* }
         others { $($(#[$other_doc:meta])* $other:ident($($part:ty),*): $other_traits:expr,)* }
     ) => {
-        /// A message under the name of what it means, whichever envelope it travels in.
+        /// A message, named for its meaning and not for the legacy message (the envelope) that carries it.
         ///
-        /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)), the decree and
-        /// the ballot's member do not travel. Its receiver compares `ballot.id`.
+        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)) does not transmit the decree and the ballot's member
+        /// of its header. So the receiver compares `ballot.id`.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Named {
@@ -52,7 +52,7 @@ macro_rules! messages {
             $($(#[$other_doc])* $other($($part),*),)*
         }
 
-        /// Which message it is, without its contents. It prints as its name.
+        /// The kind of a message, without its contents. A kind prints as its name.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum Kind {
@@ -66,7 +66,7 @@ macro_rules! messages {
             /// Every kind.
             pub const ALL: &[Kind] = &[$(Kind::$legacy,)* $(Kind::$signal,)* $(Kind::$parcel,)* $(Kind::$other,)*];
 
-            /// What holds for messages of this kind.
+            /// The properties of messages of this kind.
             #[must_use]
             #[inline]
             pub const fn traits(self) -> MessageTraits {
@@ -80,7 +80,7 @@ macro_rules! messages {
         }
 
         impl Message {
-            /// Which message this envelope holds. No body is read, so a malformed one may still open as [`Named::Unknown`].
+            /// Which message this envelope holds. No body is read, so a malformed message may still open as [`Named::Unknown`].
             #[must_use]
             #[inline]
             pub fn kind(&self) -> Kind {
@@ -240,25 +240,25 @@ messages! {
         4 => Forward(Forward): PARCEL,
         /// The primary has put forwarded requests into a vote.
         5 => ForwardPlaced(Placement): PARCEL,
-        /// The primary has seen the batches up to this one before.
+        /// The primary has already received this batch and all earlier batches.
         6 => ForwardRepeated(BatchId): PARCEL,
         /// The primary has no room for this batch, and will never propose it.
         7 => ForwardRefused(BatchId): PARCEL,
         /// A long message between the two members is making progress. The sender of that message cannot see this once
         /// its bytes are in the buffers along the way.
         8 => Receipt(()): PARCEL,
-        /// The sender's statement again, and how far its log reaches.
+        /// Repeats the sender's configuration and history, and says how far its log reaches.
         9 => Summary(Summary): PARCEL,
-        /// Answers a member that the sender refuses, or whose directory is in doubt.
+        /// Answers a member that the sender refuses, or whose directory is new or may have lost data.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
-        /// The primary gives up its leadership. The list has a batch for each run of the receiver, and the primary has
-        /// proposed no later batch of that run.
+        /// The primary gives up its leadership. The list has a batch for each run of the receiver (each restart begins a new run), and the
+        /// primary has proposed no later batch of that run.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,
         /// The version, the clock and the checksums of the sender's application.
         12 => ServiceReport(ServiceReport): PARCEL,
         /// A `ServiceReport` in answer to a report that asks for one.
         13 => ServiceAnswer(ServiceReport): MessageTraits { is_answer: true, ..PARCEL },
-        /// How far the sender is on the way to the members that an operator wants.
+        /// The sender's progress in a change to the members that an operator wants.
         14 => MemberNote(MemberNote): PARCEL,
         /// The primary is about to give up its leadership, and this member should start the first election.
         15 => Successor(MemberId): PARCEL,
@@ -281,7 +281,7 @@ messages! {
 }
 
 impl Named {
-    /// What holds for messages of this kind.
+    /// The properties of messages of this kind.
     #[must_use]
     #[inline]
     pub const fn traits(&self) -> MessageTraits {

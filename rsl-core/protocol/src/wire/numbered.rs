@@ -8,7 +8,7 @@
 use super::{Header, Kind, Message, Named, StatusResponse};
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 
-/// The first number of each kind. No decree is as high.
+/// The first number of each kind of question. No real decree is that high.
 const READS: u64 = 1 << 62;
 const INQUIRIES: u64 = READS + (1 << 61);
 /// The value of `last_received_ago` that says that the sender's newest vote is chosen.
@@ -16,7 +16,7 @@ const CHOSEN: i64 = i64::MIN;
 /// The values of `state` for a directory that may have lost something. The numbers of the roles end at 4.
 const WITHOUT_HISTORY: u32 = 16;
 const WITH_HISTORY: u32 = 17;
-/// The role that such a directory is taken to have.
+/// The role that is assumed for a member whose directory may have lost data.
 const INITIALIZING: u32 = 4;
 
 /// A numbered question. The numbers are below 2^61.
@@ -69,7 +69,7 @@ impl Message {
     }
 }
 
-/// The kinds of the question with this decree and ballot and of its response, if it is a numbered one.
+/// If this decree and ballot belong to a numbered question: the kind of the question, and the kind of its response.
 pub(super) fn kinds(query: Position) -> Option<(Kind, Kind)> {
     Numbered::of(query).map(|numbered| match numbered {
         Numbered::Read(_) => (Kind::ReadIndexQuery, Kind::ReadIndexResponse),
@@ -112,7 +112,7 @@ pub(super) fn open_response(packed: StatusResponse) -> Named {
 pub struct ReadIndexResponse {
     /// The number of the query.
     pub number: u64,
-    /// The sender's status. Its `query` does not travel, nor does the age of a chosen vote.
+    /// The sender's status. The field `query` is not transmitted, and neither is the age of the newest vote if that vote is chosen.
     pub status: StatusResponse,
     /// The sender has proposed its newest vote, and a majority has accepted it.
     pub is_chosen: bool,
@@ -133,9 +133,10 @@ impl ReadIndexResponse {
 pub struct InquiryResponse {
     /// The number of the inquiry.
     pub number: u64,
-    /// The sender's status. Its `query` does not travel. With a doubt, role and age arrive as Initializing and 0.
+    /// The sender's status. The field `query` is not transmitted. If `doubt` is set, the receiver sees the role Initializing and a vote age
+    /// of 0.
     pub status: StatusResponse,
-    /// `None` if the sender knows of no loss. A legacy replica never does.
+    /// Set if the sender may have lost data. A legacy replica never reports a loss.
     pub doubt: Option<Doubt>,
 }
 
@@ -152,9 +153,9 @@ impl InquiryResponse {
 /// What a member says in answer to an inquiry, if its directory may have lost votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doubt {
-    /// The random number of its run. The loss happened before that run began.
+    /// The random number that the member drew when it started. The loss happened before that start.
     pub run: u64,
-    /// The member's files prove that it has had a history in this configuration, so the set is not new.
+    /// The member's files show that it has had a history in this configuration, so the set is not new.
     pub has_history: bool,
 }
 
@@ -168,7 +169,7 @@ impl StatusResponse {
         self.last_received_ago = CHOSEN;
     }
 
-    /// `None` if the sender knows of no loss. A legacy replica never does.
+    /// The sender's report that it may have lost data, if any. A legacy replica never reports a loss.
     fn doubt(&self) -> Option<Doubt> {
         let doubt =
             Doubt { run: self.last_received_ago.cast_unsigned(), has_history: self.state == WITH_HISTORY };

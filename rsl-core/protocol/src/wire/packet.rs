@@ -7,7 +7,7 @@ use super::{Checksum, DecodeError, EncodeError, checksum};
 
 /// Size of the packet header [WIRE-45].
 pub const PACKET_HEADER_SIZE: usize = 20;
-/// The highest message limit, in MiB. Larger settings count as this one [HARD-2].
+/// The highest message limit, in MiB. Larger settings are capped at this value [HARD-2].
 pub const MAX_MESSAGE_MIB: u64 = 2047;
 /// From this size on, combining checksums is faster than computing the checksum of the bytes again.
 const COMBINE_FROM: usize = 32 * 1024;

@@ -19,7 +19,7 @@ const MAGIC: &[u8; 4] = b"RSL+";
 const NUMBER_AT: usize = 8;
 /// The last kind that travels as a Prepare.
 const LAST_AS_PREPARE: u8 = 7;
-/// The message id of all later kinds.
+/// The message id of all kinds after `LAST_AS_PREPARE`.
 pub(super) const OWN_ID: u16 = 256;
 
 pub(super) fn is_in(prepare: &Prepare) -> bool {
@@ -75,7 +75,7 @@ pub(super) fn decode_with_own_id(bytes: &Bytes) -> Result<Message, DecodeError> 
 }
 
 impl Message {
-    /// Whether it travels under an id that legacy replicas know. They drop every other message unread [WIRE-12].
+    /// Whether the message travels under an id that legacy replicas know. They drop every other message unread [WIRE-12].
     #[must_use]
     pub fn has_legacy_id(&self) -> bool {
         with_own_id(self).is_none()
@@ -187,7 +187,7 @@ impl Field for CommandPosition {
     }
 }
 
-/// The body of a message that says everything by its kind.
+/// The empty body, for a message whose kind is its only information.
 impl Field for () {
     fn size(&self) -> usize {
         0

@@ -1,4 +1,4 @@
-//! What a member states about itself so that the others can check it, and the reasons for which they refuse it [V7-27].
+//! What a member announces about itself so that the other members can check it, and their reasons for refusing a member [V7-27].
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,7 +16,7 @@ bodies! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Statement {
-        /// The incarnation in the member's announcement.
+        /// The incarnation (the random number of the process) in the member's announcement.
         pub incarnation: u64,
         /// The number of the configuration in which the member votes.
         pub configuration: u32,
@@ -27,7 +27,7 @@ bodies! {
         /// Another member in the list has had a history or another list, so this member's empty directory is no sign of
         /// a new set.
         pub has_met_history: bool,
-        /// Its directory is the beginning of a new set, and has accepted nothing since it became that.
+        /// The member's directory was made the starting state of a new set, and has accepted nothing since then.
         pub is_founder: bool,
         /// The member is the primary or a secondary of that configuration, so a majority of that configuration has
         /// answered it.
@@ -41,7 +41,7 @@ bodies! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Supplement {
-        /// How far its log reached when this process started [V7-46].
+        /// How far the member's log reached when its process started [V7-46].
         pub began_with: Reach,
         /// Until the member has voted: the founders that it knows to have been started, one bit for each in the order
         /// of the ids [V7-54].
@@ -73,7 +73,8 @@ impl Reach {
     /// A log that holds everything.
     pub const ALL: Reach = Reach { committed: Decree(u64::MAX), newest: Decree(u64::MAX), ballot: u64::MAX };
 
-    /// A number that orders the ballots of a set: the ballot's own number, and in the lower half its owner's place among the members.
+    /// A number that orders the ballots of a set. The upper half is the ballot's own number, and the lower half is the index of the
+    /// ballot's owner among the members.
     #[must_use]
     pub fn rank(ballot: Ballot, members: &MemberSet) -> u64 {
         u64::from(ballot.id) << 32
@@ -129,7 +130,7 @@ impl ListHash {
     }
 }
 
-/// The checksum is linear, so the sums of two lists of similar ids would often be equal without this step of SplitMix64.
+/// Mixes the bits with a step of SplitMix64. The checksum is linear, so two lists of similar ids would otherwise often have equal hashes.
 const fn spread(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let number = (number ^ number >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -155,7 +156,7 @@ impl HistorySample {
 }
 
 impl FromIterator<(Decree, u64)> for HistorySample {
-    /// Keeps the first [`MAX`](Self::MAX) of them.
+    /// Keeps the first [`MAX`](Self::MAX) hashes.
     fn from_iter<I: IntoIterator<Item = (Decree, u64)>>(hashes: I) -> HistorySample {
         let mut sample = HistorySample::default();
         for (place, hash) in sample.hashes.iter_mut().zip(hashes) {
@@ -197,15 +198,15 @@ impl Field for HistorySample {
 pub enum Refusal {
     /// A reason of a later release.
     Unknown = 0,
-    /// The two have different identities of their sets.
+    /// The sender and the receiver have different set identities.
     OtherSet = 1,
     /// The sender has the id of a member, but does not listen at that member's address.
     Elsewhere = 2,
-    /// The two have different members in the same configuration.
+    /// The sender and the receiver have different members in the same configuration.
     OtherMembers = 3,
-    /// The two have committed different log entries.
+    /// The sender and the receiver have committed different log entries.
     OtherHistory = 4,
-    /// The sender's directory holds less than the member remembers it to have held.
+    /// The receiver remembers that the sender's directory held more than it holds now.
     OldDirectory = 5,
 }
 

@@ -1,8 +1,8 @@
-//! What holds for each kind of message, for network, engine and tests. `named.rs` says how to add a message.
+//! The properties of each kind of message, which the network, the engine and the tests use. `named.rs` says how to add a message.
 
 use super::{Message, MessageId};
 
-/// What holds for every message of one kind.
+/// The properties that all messages of one kind share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageTraits {
     /// The message answers another one. Only answers may arrive on a connection that the receiver opened; a legacy replica
@@ -11,13 +11,12 @@ pub struct MessageTraits {
     /// The message must come from a member of the current configuration. The receiver drops it if the sender is not a
     /// member, and regards a failed peer that sends it as healthy again [WIRE-29] [WIRE-102].
     pub is_from_member: bool,
-    /// It asks for a promise or a vote, or refuses one. Its ballot must be plausible, because it becomes the highest known
-    /// one [HARD-306].
+    /// The message asks for a promise or a vote, or refuses one. Its ballot must be plausible, because it becomes the highest known ballot
+    /// [HARD-306].
     pub sets_ballot: bool,
-    /// It tells what the sender has accepted or promised, so it leaves when all log records before it are durable
-    /// [PROTO-27].
+    /// The message tells what the sender has accepted or promised, so it is sent only when all earlier log records are durable [PROTO-27].
     pub waits_for_log: bool,
-    /// A new replica may append an [`Announcement`](super::Announcement). Legacy replicas ignore bytes after the body.
+    /// A replica of this library may append an [`Announcement`](super::Announcement). Legacy replicas ignore bytes after the body.
     pub has_announcement: bool,
 }
 
@@ -31,7 +30,7 @@ const NONE: MessageTraits = MessageTraits {
 /// An answer that tells what a member has accepted or promised.
 const VOTER_ANSWER: MessageTraits =
     MessageTraits { is_answer: true, is_from_member: true, waits_for_log: true, ..NONE };
-/// A query that reports nothing that a restart could forget, and so does not wait for the log.
+/// A query that reports no state that a crash could lose, and so does not wait for the log.
 pub(super) const PROMPT_QUERY: MessageTraits =
     MessageTraits { waits_for_log: false, ..MessageId::StatusQuery.traits() };
 /// The answer to an inquiry waits for the log, because on a packet connection it also names what is not durable
@@ -42,7 +41,7 @@ pub(super) const INQUIRY_RESPONSE: MessageTraits =
 pub(super) const PARCEL: MessageTraits = MessageTraits { is_from_member: true, ..NONE };
 
 impl MessageId {
-    /// What holds for the legacy message with this id.
+    /// The properties of the legacy message with this id.
     #[must_use]
     pub const fn traits(self) -> MessageTraits {
         match self {
@@ -52,7 +51,7 @@ impl MessageId {
             MessageId::VoteAccepted | MessageId::PrepareAccepted => VOTER_ANSWER,
             MessageId::NotAccepted => MessageTraits { sets_ballot: true, ..VOTER_ANSWER },
             MessageId::StatusQuery => MessageTraits { waits_for_log: true, has_announcement: true, ..NONE },
-            // It contains durable values only, so it leaves even while the log hangs [PROTO-48].
+            // A status answer contains durable values only, so it is sent even while the log hangs [PROTO-48].
             MessageId::StatusResponse => {
                 MessageTraits { is_answer: true, is_from_member: true, has_announcement: true, ..NONE }
             }
@@ -64,7 +63,7 @@ impl MessageId {
                 MessageTraits { is_answer: true, waits_for_log: true, has_announcement: true, ..NONE }
             }
             MessageId::Bootstrap => MessageTraits { waits_for_log: true, ..NONE },
-            // Only the learn port takes them.
+            // Only the learn port accepts these requests.
             MessageId::FetchVotes | MessageId::FetchCheckpoint => NONE,
         }
     }

@@ -32,19 +32,18 @@ struct Parsed {
     encoded: Bytes,
 }
 
-/// What a vote says about the one before it, in a set that has several votes in flight (version 7). Replicas that know
-/// versions 1 to 6 only cannot read such a vote.
+/// What a vote says about the previous vote, in a set that has several votes in flight (version 7). Replicas that know only versions 1 to 6
+/// cannot read such a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
     /// The last vote that is proposed alone. All votes after it in this configuration are linked [V7-4].
     Activation,
-    /// The checksum of the vote before it [V7-12]. The payload of the header is the last decree that had passed when the
-    /// vote was proposed.
+    /// The checksum of the previous vote [V7-12]. The payload of the header is the last decree that had passed when the vote was proposed.
     After(u64),
 }
 
 impl Link {
-    /// The link of a vote that follows this one.
+    /// The link of a vote that follows `vote`.
     #[must_use]
     pub fn to(vote: &Vote) -> Link {
         // 0 stands for an activation.
@@ -115,9 +114,9 @@ impl Vote {
         })
     }
 
-    /// The same value (requests or member set) under another header, without relinquish flag and, unless the vote is
-    /// linked, payload [WIRE-88] [PROTO-10]. The version is the higher one of `header` and this vote, so that the value
-    /// keeps all its fields [HARD-27] [HARD-314]. The link remains.
+    /// The same value (requests or member set) under another header. The copy has no relinquish flag, and has a payload only if the vote is
+    /// linked [WIRE-88] [PROTO-10]. The version is the higher one of `header` and this vote, so that the value keeps all its fields
+    /// [HARD-27] [HARD-314]. The link remains.
     ///
     /// # Errors
     /// Those of [`Vote::new`].
@@ -253,7 +252,7 @@ impl Vote {
         self.0.relinquish
     }
 
-    /// What the vote says about the one before it; `None` in versions 1 to 6.
+    /// What the vote says about the previous vote; `None` in versions 1 to 6.
     #[must_use]
     pub fn link(&self) -> Option<Link> {
         self.0.link
@@ -364,7 +363,8 @@ impl Vote {
     }
 }
 
-/// What the encodings of both versions contain about a member. The port that only one of them has is left out.
+/// The fields of each member that every protocol version encodes. The learn port and the application port are left out, because each
+/// version encodes only one of them.
 fn encoded_members(
     set: &MemberSet,
     version: ProtocolVersion,

@@ -23,7 +23,8 @@ impl MemberSet {
         self.with_wish_from(number, wanted, self)
     }
 
-    /// Like [`with_wish`](Self::with_wish), and notes which of these members the set did not have `before` the wish.
+    /// Like [`with_wish`](Self::with_wish), and notes which of these members the set did not have `before` the operator asked for the
+    /// change.
     #[must_use]
     pub fn with_wish_from(&self, number: u32, wanted: &[Node], before: &MemberSet) -> Option<MemberSet> {
         let added: Vec<u8> = self.nodes.iter().map(|node| u8::from(!before.contains(node.id))).collect();
@@ -34,29 +35,29 @@ impl MemberSet {
             .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
     }
 
-    /// These members with only the application's part of the cookie. `None` if the cookie holds no wish.
+    /// These members with only the application's part of the cookie. `None` if the cookie holds no list of wanted members.
     #[must_use]
     pub fn without_wish(&self) -> Option<MemberSet> {
         let (cookie, ..) = self.split_cookie()?;
         Some(MemberSet { nodes: self.nodes.clone(), cookie })
     }
 
-    /// The set that a tool makes from the operator's `nodes`. It keeps the application's cookie, and drops the wish of
-    /// the old set.
+    /// The set that a tool makes from the operator's `nodes`. It keeps the application's cookie, and drops the old set's list of wanted
+    /// members.
     #[must_use]
     pub fn succeeded_by(&self, nodes: Vec<Node>) -> MemberSet {
         MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
     }
 
-    /// The wanted members, if this set is the configuration `number`. A wish is void if a tool has copied the cookie
-    /// into another configuration.
+    /// The wanted members, if this set is the configuration `number`. The list is void if a tool has copied the cookie into another
+    /// configuration.
     #[must_use]
     pub fn wish(&self, number: u32) -> Option<MemberSet> {
         self.read_wish(number).map(|(wanted, _)| wanted)
     }
 
-    /// These members without those that the [wish](Self::wish) has added. Release 1.1.0 does not record the added
-    /// members, so all members stay if that release wrote the wish.
+    /// These members without those that were added on the way to the [wanted members](Self::wish). Release 1.1.0 does not record the added
+    /// members, so all members stay if that release wrote the cookie.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, added) = self.read_wish(number)?;
@@ -80,8 +81,8 @@ impl MemberSet {
         Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
     }
 
-    /// A checksum that ties a wish to its configuration. Of the members it covers only the ids, because version 3 does
-    /// not carry every port.
+    /// A checksum that ties a list of wanted members to its configuration. It covers only the ids of the present members, because version 3
+    /// does not carry every port.
     fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
         let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
         checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())
@@ -94,7 +95,7 @@ fn encoded(nodes: &[Node]) -> Bytes {
     out.freeze()
 }
 
-/// Only verified sets are sent, and those can be encoded.
+/// Encoding cannot fail, because only verified member sets are sent.
 impl Field for MemberSet {
     fn size(&self) -> usize {
         usize::try_from(super::member_set_size(self, LAYOUT)).unwrap_or_default()
@@ -115,7 +116,7 @@ impl Field for MemberId {
     }
 
     fn put(&self, out: &mut BytesMut) {
-        // This layout holds every id.
+        // This cannot fail, because version 6 can encode every id.
         let _ = put_member_id(*self, LAYOUT, out);
     }
 
@@ -134,15 +135,15 @@ pub enum Obstacle {
     NoPrimary,
     /// A new member starts from a checkpoint, and the primary has none yet.
     Checkpoint,
-    /// These members have not applied nearly everything yet.
+    /// These members are still catching up with the log.
     CatchUp(Vec<MemberId>),
     /// Without these members, which do not follow the primary, the new voters are no majority.
     NoMajority(Vec<MemberId>),
     /// These members run a release that does not support non-voting members.
     EarlierRelease(Vec<MemberId>),
-    /// This primary runs a release that does not support wishes.
+    /// This primary runs a release that cannot record the members that an operator wants.
     EarlierPrimary(MemberId),
-    /// A later wish, or a forced change, has replaced this wish.
+    /// A later list of wanted members, or a forced change, has replaced this list.
     Replaced,
     /// These members follow the primary, but none of them is in touch with a majority of the new voters.
     Apart(Vec<MemberId>),
@@ -180,7 +181,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// A number and a list of members. The number of a later release reads as [`Obstacle::Changing`].
+/// A number and a list of members. A number that only a later release knows reads as [`Obstacle::Changing`].
 impl Field for Obstacle {
     fn size(&self) -> usize {
         self.parts().size()

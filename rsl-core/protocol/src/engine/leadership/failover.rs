@@ -56,7 +56,7 @@ impl Leadership {
             return Duration::ZERO;
         }
         let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
-        // Before its first heartbeat, a long promise or vote on its way is the only sign of a new primary.
+        // Before a new primary sends its first heartbeat, the only sign of that primary is a long promise or vote in transit.
         let heard = heartbeat
             .max(acceptor.received_at())
             .max(Some(self.traffic.heard_at()).filter(|_| cx.settings.fast_failover || heartbeat.is_some()))

@@ -1,7 +1,7 @@
 //! When a primary steps down by itself: a majority no longer answers, or its log hangs.
 //!
-//! While members answer, a primary that makes no progress only stalls (`watch_progress`), and keeps its requests until
-//! another primary is elected. If all disks are slow, no successor would do better.
+//! While members answer, a primary that makes no progress only stops proposing (`watch_progress`), and keeps its requests until another
+//! primary is elected. If all disks are slow, no successor would do better.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) struct QuorumCheck {
     checked_at: Instant,
     /// How long a vote has waited without any answer of a majority.
     unanswered: Duration,
-    /// The members that have answered in that time.
+    /// The members that have answered during the time that `unanswered` counts.
     answered: BTreeSet<MemberId>,
     /// How long the same log record has been the first one that is not durable.
     hanging: Duration,
@@ -81,8 +81,7 @@ impl Leadership {
         waits_as_primary(cx, proposer).then(|| self.check.checked_at + RESEND_INTERVAL)
     }
 
-    /// Steps down without a majority, or with a log that hangs. Queries the silent members before that
-    /// [HARD-323].
+    /// Steps down if no majority answers, or if the log hangs. Until then, queries the silent members [HARD-323].
     pub(in crate::engine) fn check_quorum(
         &mut self,
         cx: &Context,

@@ -10,7 +10,7 @@ use crate::types::{Instant, MemberId};
 /// How long a founder leaves the first election to each founder with a higher id.
 const FOUNDERS_TURN: Duration = Duration::from_millis(300);
 
-/// When a secondary without a newer vote starts a status round, after which it may start an election. `None`: never.
+/// The time at which a secondary starts a status round, unless a newer vote arrives first. An election may follow the round. `None`: never.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTimer(Option<Instant>);
 
@@ -33,8 +33,8 @@ pub(in crate::engine) enum Reason {
     LongMessage,
     /// The connection to the primary has closed.
     PrimaryClosed,
-    /// A secondary must always have a timer. Learning a re-proposal sets no timer, and a higher promise may keep out
-    /// all later votes, which would set one [PROTO-117].
+    /// A secondary must always have a timer. Later votes would set the timer, but a higher promise may make the replica refuse them all,
+    /// and learning a re-proposal does not set it [PROTO-117].
     Following,
     /// A status round has ended, and the youngest vote in its answers has this age [PROTO-117].
     StatusRound { age: Duration },

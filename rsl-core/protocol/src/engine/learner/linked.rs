@@ -1,4 +1,4 @@
-//! Takes linked votes from the log of another member [V7-18].
+//! Takes linked votes, which name their predecessor, from the log of another member [V7-18].
 //!
 //! The source's log may hold votes that the source has replaced since, and votes that have not passed. So the learner
 //! collects the votes that continue its own log in `pending`. It logs them only when the last of them is newer than its
@@ -95,7 +95,7 @@ impl Learning {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
         if before <= self.checkpoint {
-            // That checkpoint may be a copy, and the log before it may hold votes that were never chosen.
+            // The source's checkpoint may be a copy, and the log before it may hold votes that were never chosen.
             return Err(Learned::Unproved);
         }
         RareBranch::LearnedOverReproposal.reached();
@@ -113,13 +113,14 @@ impl Learning {
 /// Whether `vote` may directly follow this replica's own votes, without a pending vote in between.
 fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
     let decree = vote.decree();
-    // This replica's previous vote may be a re-proposal, whose ballot differs from the ballot that both links name.
+    // This replica's previous vote may be a re-proposal, whose ballot differs from the ballot that is named by the links of both `vote` and
+    // this replica's vote for the same decree.
     let has_same_link = window.vote_at(cx, decree).is_some_and(|own| own.link() == vote.link())
         && window.vote_at(cx, decree.previous()).is_some_and(|before| vote.may_follow(before));
     decree <= cx.accepted.decree().next() && (window.log_matches(cx, vote) || has_same_link)
 }
 
-/// Whether a replay would take `first` only after the source's vote for the decree before it.
+/// Whether the source's vote for the previous decree has to be logged before `first`, so that a replay of the log accepts `first`.
 fn needs_base(cx: &Context, window: &LogWindow, first: &Vote) -> bool {
     first.decree().follows(cx.passed)
         && first.chosen_before() < cx.passed

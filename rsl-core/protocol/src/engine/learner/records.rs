@@ -126,8 +126,8 @@ impl Learner {
         }
         let mut taken = VecDeque::with_capacity(2);
         if !position.is_next(&current) {
-            // The next decree comes under a higher ballot than that of the log. A vote in between keeps the log in order.
-            // This replica never acknowledges it [XFER-16].
+            // The next decree comes under a higher ballot than that of the log. A vote in between keeps the log in order. This replica
+            // never acknowledges that synthetic vote [XFER-16].
             RareBranch::SyntheticVote.reached();
             let cookie = vote.cookie().clone();
             let filler = if follows_zero {

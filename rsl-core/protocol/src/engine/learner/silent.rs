@@ -33,8 +33,7 @@ impl SilentSources {
         self.ask(member);
         // This is enough time for the other members to find the source silent too, and for an election without it.
         let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
-        // The sources that are still avoided stay so until the same time. Otherwise two silent sources would take
-        // turns.
+        // The sources that are still avoided are now avoided for as long as the new source. Otherwise two silent sources would take turns.
         self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
         self.members.push((member, until));
         self.added_at = Some(cx.now);
@@ -67,7 +66,7 @@ impl SilentSources {
         self.members.iter().any(|(silent, _)| *silent == member)
     }
 
-    /// Whether this replica does without the votes of that member, if it can.
+    /// Whether this replica avoids fetching votes from `member`, if it can.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
         self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
     }

@@ -11,8 +11,8 @@ use crate::wire::{BatchId, Forward, Named};
 /// resend it.
 const LONG_BATCH: u64 = 64 << 10;
 
-/// The number of the last batch that this primary has taken from each run of a member. No run is forgotten within a
-/// term, because the primary would then take a late copy of that run's first batch again.
+/// The number of the last batch that this primary has taken from each run of a member (each restart begins a new run). No run is forgotten
+/// within a term, because the primary would then take a late copy of that run's first batch again.
 #[derive(Debug, Default)]
 pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
 
@@ -64,7 +64,7 @@ impl Proposer {
             || taken.range((member, 0)..=(member, u64::MAX)).count() < cx.settings.limits.forwarding_runs
     }
 
-    /// Queues a batch if it is the next one of its sender. Returns the answer, if one is due before the vote.
+    /// Queues a batch if it is the next one of its sender. Returns the answer, if the sender needs one before the vote is proposed.
     pub(in crate::engine) fn on_forward(
         &mut self,
         cx: &Context,

@@ -64,7 +64,7 @@ impl Queue {
         self.0.iter().map(|vote| vote.len).sum()
     }
 
-    /// The last vote, if that is open and has room for `len` more bytes; otherwise a new one [PROTO-97].
+    /// The last vote, if it still takes requests and has room for `len` more bytes; otherwise a new vote [PROTO-97].
     fn vote_for(&mut self, len: u64, exclusive: bool, envelope: u64, max_len: u64) -> &mut QueuedVote {
         let joins = !exclusive && self.0.back().is_some_and(|last| !last.closed && last.len + len <= max_len);
         if !joins {

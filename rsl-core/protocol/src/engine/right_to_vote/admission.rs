@@ -1,4 +1,4 @@
-//! Admission: when a directory that may have lost promises or votes may vote [HARD-395].
+//! Admission decides when a replica may vote, if its data directory may have lost promises or votes [HARD-395].
 //!
 //! An acceptor that forgets can break consensus, and an empty directory cannot tell whether it is new or wiped. The rule:
 //! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
@@ -34,13 +34,13 @@ pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
 pub use wait::Wait;
 
-/// A wait is reported after this time, and again after each interval.
+/// A replica that may not vote tells the operator why after this time, and again after each `REPORT_INTERVAL`.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// For this many election delays after its start, a sole voter waits for the answers of its non-voting members.
 const NON_VOTER_DELAYS: u32 = 5;
 
-/// The answer of another member to an inquiry of this run.
+/// The answer of another member to an inquiry that this replica has sent since it started.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
     /// The number of the inquiry.
@@ -48,7 +48,7 @@ struct Answer {
     newest: Newest,
     promised: Ballot,
     version: ProtocolVersion,
-    /// `None`: the member is sound.
+    /// Set if the member may have lost data. `None`: the member's log is complete.
     doubt: Option<Doubt>,
     /// The value of `Loss::waited` when the member last answered.
     heard_at: Duration,
@@ -65,7 +65,7 @@ struct Vouched {
 /// The state of a directory that may have lost promises or votes, and the evidence that it has gathered.
 #[derive(Debug)]
 struct Loss {
-    /// What the directory's own files prove that it has held.
+    /// How far the log once reached, according to the directory's own files.
     proved: Progress,
     /// The first configuration that began after the loss, if a primary has said so.
     known_from: Option<u32>,
@@ -75,8 +75,7 @@ struct Loss {
     heard_of: u32,
     /// The configuration that the answers are about.
     configuration: u32,
-    /// How long this replica has listened for other replicas in that configuration, and when that time was last
-    /// updated.
+    /// How long this replica has listened for other replicas in `configuration`, and when that time was last updated.
     listened: Duration,
     listened_at: Option<Instant>,
     /// How long this replica has been asking the other members. Transfers do not count: the replica asks nobody during
@@ -85,11 +84,11 @@ struct Loss {
     answers: BTreeMap<MemberId, Answer>,
     /// The newest vote in the first answer of a primary, if that vote has the primary's own ballot.
     primary: Option<Position>,
-    /// The value of `waited` when that answer arrived.
+    /// The value of `waited` when the answer in `primary` arrived.
     primary_at: Duration,
     /// The number of the last inquiry.
     asked: u64,
-    /// Sound members count only with an answer to this inquiry or a later one.
+    /// A member with a complete log counts only if it has answered the inquiry with this number, or a later inquiry.
     valid_from: u64,
     /// When each replica last sent a message. Non-members beyond the table's limit share the empty id, so that no
     /// message is missed.
@@ -104,7 +103,7 @@ struct Loss {
 }
 
 impl Loss {
-    /// The loss that a restart has found, if any. Takes the mark of that loss out of `disk.relearn`.
+    /// The possible loss of data that the recovered files show, if any. Takes the mark of that loss out of `disk.relearn`.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set has a checkpoint 0, which contains only the members.
@@ -144,8 +143,8 @@ impl Loss {
 /// The records that the directory may have lost, and the progress that it has recorded.
 #[derive(Debug)]
 pub(in crate::engine) struct Admission {
-    /// A part of the history is missing: the newest vote that this replica is known to have accepted. It does not vote
-    /// before it has learned that decree again.
+    /// If a part of the history is missing: the newest vote that this replica is known to have accepted. The replica does not vote before
+    /// it has learned that decree again.
     relearn: Option<Position>,
     /// The directory may have lost any promise or vote, so this replica does not vote yet.
     loss: Option<Loss>,
@@ -154,8 +153,8 @@ pub(in crate::engine) struct Admission {
     noted: Noted,
     /// Whether the directory last got its right to vote as a founder.
     has_founded: bool,
-    /// When the directory started as a sound one; `None` once the replica participates. Until then, no member has
-    /// confirmed that the directory is not an old copy.
+    /// When the replica started, if its log seemed complete then; `None` once the replica participates. Until then, no member has confirmed
+    /// that the directory is not an old copy.
     unconfirmed_since: Option<Instant>,
     /// The newest vote of each non-voting member whose last answer, while this directory is unconfirmed, was ahead.
     ahead: BTreeMap<MemberId, Newest>,
@@ -198,7 +197,7 @@ impl Admission {
                 .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
     }
 
-    /// `ahead` is the member's newest vote, if it offers entries that this replica lacks.
+    /// Records whether `member` is ahead. `ahead` is the member's newest vote, if the member offers entries that this replica lacks.
     pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, ahead: Option<Newest>) {
         if let Some(newest) = ahead.filter(|_| self.asks_non_voters(cx)) {
             self.ahead.insert(member, newest);
@@ -218,7 +217,7 @@ impl Admission {
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
-    /// Takes what the progress file proves, before the first turn.
+    /// Records how far the log once reached, according to the progress file. Call this before the engine's first turn.
     pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
             loss.proved = progress;
@@ -232,16 +231,15 @@ impl Admission {
         missing.fold(proved.chosen, Decree::max)
     }
 
-    /// Puts the directory in doubt, because another member has shown that it has lost data and once held the decree
-    /// `held`.
+    /// Suspends the right to vote, because another member has shown that this directory has lost data and once held the decree `held`.
     pub(in crate::engine) fn begin_loss(&mut self, cx: &Context, held: Decree) {
         self.unconfirmed_since = None;
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
-        // The loss happened before this run, so the answers to all inquiries of this run are valid.
+        // The loss happened before this replica started, so the answers to all inquiries since the start are valid.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
-        // The loss is larger than the files have shown. So their bound on the loss is void, and so is an admission
-        // based on that bound.
+        // The loss is larger than the files have shown. So the newest vote that they name no longer limits the loss, and an admission based
+        // on that vote is void.
         (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
@@ -314,7 +312,8 @@ impl Admission {
             Some(newest.position).filter(|vote| leads && vote.ballot == promised),
         );
         let known = loss.answers.get(&header.member).copied();
-        // The first answer of a sound member is enough, so that a primary under load cannot outrun this replica.
+        // The first answer of a member with a complete log is enough. Otherwise this replica might never catch up with a primary under
+        // load.
         if let Some(first) = loss.answers.get_mut(&header.member)
             && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
             && first.doubt.or(doubt).is_none()
@@ -329,8 +328,8 @@ impl Admission {
         loss.answers.insert(header.member, answer);
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
         if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
-            // That member may have been a primary that counted an acknowledgement which this replica has forgotten.
-            // Only answers from after that member's loss are sure to show all that it got chosen.
+            // The sender may have lost data too. It may have been a primary that counted an acknowledgement which this replica has
+            // forgotten. Only answers from after the sender's loss are sure to show all that the sender got chosen.
             loss.valid_from = loss.asked + 1;
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
@@ -376,7 +375,7 @@ impl Admission {
             loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
             (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
             loss.configuration = number;
-            // A sole founder has listened for callers since its start.
+            // A sole founder keeps its listening time, because it has listened for messages of other replicas since its start.
             if number > 1 || cx.configuration.members.nodes.len() > 1 {
                 loss.listened = Duration::ZERO;
             }
@@ -390,8 +389,8 @@ impl Admission {
         }
     }
 
-    /// Returns the kind of evidence, the first time that it shows that nothing is missing. Until then, tells the
-    /// operator what the replica waits for.
+    /// Checks whether the directory still lacks anything. The first time that it lacks nothing, returns the kind of evidence for that.
+    /// Until then, tells the operator what the replica waits for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,

@@ -2,7 +2,8 @@
 //!
 //! # The whole rule
 //!
-//! A promise or an acknowledgement counts only if all of these hold. Every crate keeps its part in a folder with this name.
+//! A promise or an acknowledgement counts only if all conditions in the two tables hold. Every crate keeps its part of the rule in a folder
+//! named `right_to_vote`.
 //!
 //! | the directory | or else | decided in |
 //! |---|---|---|
@@ -14,11 +15,11 @@
 //! | the receiver finds that the sender | or else | decided in |
 //! |---|---|---|
 //! | 5. has its set, that member's address, and its list | it refuses the sender, and says why | here: `identity/sender_filter.rs` |
-//! | 6. has its history | the same; who differs from a majority stops | node: `differences.rs` |
-//! | 7. has all that it has reported | the same; the sender is then in doubt | node: `generations.rs` |
+//! | 6. has its history | as in 5; a member that differs from a majority stops | node: `differences.rs` |
+//! | 7. has all that it has reported | as in 5; the sender is then in doubt | node: `generations.rs` |
 //!
-//! A directory is in doubt if it is empty, if its own files show a loss, if another member remembers more of it, or if it has given up a
-//! provisional identity. Only this evidence ends the doubt (`admission/rule.rs`):
+//! A directory is in doubt (may have lost promises or votes) if it is empty, if its own files show a loss, if another member remembers that
+//! it held more, or if it has given up a provisional identity. Only this evidence ends the doubt (`admission/rule.rs`):
 //!
 //! | name | evidence |
 //! |---|---|
@@ -28,8 +29,8 @@
 //! | new | Nobody has a history. A bare majority may say so only if no absent founder is known to have run. |
 //! | vouched | An operator says so. |
 //!
-//! No member concludes from the number of strangers that it is in the wrong set itself. A sole voter has no other voter
-//! that would check it, so it asks its non-voting members before it leads.
+//! A member never concludes that it is in the wrong set, however many peers belong to another set. A sole voter has no other voter that
+//! would check it, so it asks its non-voting members before it leads.
 //!
 //! # What a directory remembers
 //!
@@ -42,12 +43,12 @@
 //! | `identity.dat` | the reports of the others, the founders met, the hashes of the history | nothing: without them a check only misses |
 //!
 //! Every read and every write of `identity.dat` checks these [invariants](crate::format::DirectoryRecord::broken_invariant). A file that
-//! breaks one is damaged, and a replica that would write one fails an assertion.
+//! breaks an invariant is damaged, and a replica that would write such a file fails an assertion.
 //!
-//! 1. It remembers each other member once.
-//! 2. Its list is in ascending order.
+//! 1. The file lists each other member once.
+//! 2. Its list of members is in ascending order.
 //! 3. The hashes of its history are in ascending order of their decrees.
-//! 4. A difference does not end before it begins.
+//! 4. The range of decrees in which the replica has diverged does not end before it begins.
 //! 5. Only a directory with a provisional identity is bound to a checkpoint.
 
 mod admission;

@@ -130,13 +130,13 @@ impl Identity {
 /// What a directory remembers of the directory of another member [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberRecord {
-    /// That member.
+    /// The member that this record describes.
     pub member: MemberId,
     /// The highest generation that the member has announced.
     pub generation: u64,
     /// A chosen decree that the member's log has held in that generation.
     pub held: Decree,
-    /// The member's process that has reported `held`. That process may have started with a shorter log, which is no
+    /// The random number of the member's process that has reported `held`. That process may have started with a shorter log, which is no
     /// contradiction.
     pub incarnation: u64,
 }
@@ -194,11 +194,11 @@ pub struct DirectoryRecord {
     pub has_non_voting: bool,
     /// What the directory has participated in.
     pub past: Past,
-    /// The ballot number of each member's newest entry when that member reported its decree. Members that have not
-    /// stated one are absent [V7-46].
+    /// The ballot number of each member's newest entry when that member reported its decree. Members that have not reported a ballot are
+    /// absent [V7-46].
     pub ballots: BTreeMap<MemberId, u32>,
-    /// Until the directory has voted: the [sum](crate::wire::ListHash::sum) of its list, and the founders in that list that it has
-    /// [met](crate::wire::Supplement::met) [V7-54].
+    /// Until the directory has voted: the [hash](crate::wire::ListHash::sum) of its list of members, and the founders in that list that it
+    /// [knows to have been started](crate::wire::Supplement::met) [V7-54].
     pub met: (u64, u64),
     /// Whether the identity is provisional: the set has had legacy members, so a legacy program may run on this
     /// directory again, and would not keep this file up to date [V7-48].
@@ -334,7 +334,7 @@ impl DirectoryRecord {
         record.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
         record.is_provisional = match reader.u8("provisional") {
             Ok(flag) => flag != 0,
-            // An earlier release has written the file, and has noted only which members were legacy ones at the end.
+            // An earlier release has written the file, and has noted only which members ran the legacy library when they were last heard.
             Err(_) => record.past.has_legacy_member(),
         };
         record.checkpoint = reader.u64("checkpoint").unwrap_or(0);

@@ -19,8 +19,8 @@ pub struct Past {
     /// The decree and the ballot number of the directory's newest entry when it became the beginning of a new
     /// set [V7-54].
     pub founded_at: Option<(Decree, u32)>,
-    /// A member in the directory's list has had a history, so a majority of empty directories does not prove that the
-    /// set is new.
+    /// A member in the directory's list is known to have had a history, so a majority of empty directories does not mean that the set is
+    /// new.
     pub has_met_history: bool,
     /// This file was found damaged, and the directory has not had the identity of a set since.
     pub has_lost_identity: bool,
@@ -35,12 +35,12 @@ pub struct Past {
     pub highest_ballot: Option<u32>,
     /// What the other members have announced when they were last heard. See [`features_of`](Self::features_of) [V7-56].
     pub releases: Vec<u32>,
-    /// The hash of the committed history after some decrees, in ascending order. The hash begins at the first one [V7-47].
+    /// The hash of the committed history after some decrees, in ascending order. The hash begins at the first of these decrees [V7-47].
     pub history: Vec<(Decree, u64)>,
 }
 
 impl Past {
-    /// Whether the directory is the beginning of a new set, and has accepted nothing since it became that.
+    /// Whether the directory was made the starting state of a new set, and has accepted nothing since then.
     #[must_use]
     pub fn is_founder(&self, newest: Position) -> bool {
         self.founded_at == Some((newest.decree, newest.ballot.id))
@@ -83,7 +83,8 @@ impl Past {
         self.releases.iter().find(|entry| *entry & !0xFF == name).map(|entry| u64::from(entry & 0xFF))
     }
 
-    /// Whether a member has announced nothing when it was last heard, in a set that a legacy member can follow.
+    /// Whether some member sent no announcement when it was last heard, and so runs the legacy library. Always false with pipelining, which
+    /// a legacy member cannot follow.
     #[must_use]
     pub fn has_legacy_member(&self) -> bool {
         self.highest_ballot.is_some() && self.releases.iter().any(|entry| entry.to_le_bytes()[0] == 0)
@@ -150,9 +151,9 @@ impl Past {
 }
 
 impl DirectoryRecord {
-    /// At a start: detects whether an operator has prepared the directory as the beginning of a new set, records that,
-    /// and returns it. This has to be inferred: `ChangeReplicaSet` changes only the members in a checkpoint, and the
-    /// legacy utility does not know this file.
+    /// At startup, detects whether an operator has prepared the directory as the beginning of a new set. If so, records that fact and
+    /// returns true. This has to be inferred: `ChangeReplicaSet` changes only the members in a checkpoint, and the legacy utility does not
+    /// know this file.
     pub fn note_prepared(
         &mut self,
         newest: Position,

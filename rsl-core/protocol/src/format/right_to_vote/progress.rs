@@ -17,9 +17,9 @@ const MAGIC: &[u8] = b"RSLPROG1";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The configuration at that time.
+    /// The number of the configuration when this progress was recorded.
     pub configuration: u32,
-    /// A chosen decree that the log has held. The newest vote of a whole log is never below it.
+    /// A chosen decree that the log has held. The newest vote of a complete log is never below this decree.
     pub chosen: Decree,
     /// The name of the newest log file with a record, if that is known.
     pub log: Option<Decree>,
@@ -31,7 +31,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// What a damaged file proves.
+    /// The progress that stands for a damaged file. It shows only that the directory has been in use.
     pub const DAMAGED: Progress =
         Progress { configuration: 0, chosen: Decree::ZERO, log: None, newest: None, is_damaged: true };
 

@@ -1,4 +1,4 @@
-//! The promise file. Legacy directories do not have it.
+//! The promise file, which holds a promised ballot and a mark of lost data outside the log. Legacy directories do not have it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -6,7 +6,7 @@ use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 use crate::wire::codec::{Reader, put_ballot};
 use crate::wire::{DecodeError, checksum};
 
-/// What a replica must remember although no log or checkpoint that a restart reads contains it.
+/// What a replica must remember, but cannot recover from its logs and checkpoints after a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Promise {
     /// The highest ballot that was promised or accepted. Checkpoints of versions 1 and 2 do not contain it
@@ -44,7 +44,7 @@ impl Promise {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
     }
 
-    /// The configuration of [`lost_before`](Self::lost_before).
+    /// The configuration number in `relearn`, if [`lost_before`](Self::lost_before) made that value.
     pub fn known_from(relearn: Position) -> Option<u32> {
         Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }

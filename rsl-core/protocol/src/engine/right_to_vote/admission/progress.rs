@@ -1,4 +1,4 @@
-//! When the directory notes how far its log reaches, so that a later start sees a shortfall [HARD-398].
+//! Decides when to record how far the log reaches, so that the replica can detect a shortened log after a restart [HARD-398].
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use crate::engine::context::Context;
 use crate::format::Progress;
 use crate::types::Instant;
 
-/// The shortest time between two notes about the same log file.
+/// The shortest time between two writes of the progress file while the newest log file stays the same.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The last note, and its time.
+/// What was last written to the progress file, and when.
 pub(super) type Noted = Option<(Progress, Instant)>;
 
 impl Admission {
@@ -24,7 +24,8 @@ impl Admission {
         if self.is_pending() || self.noted.is_some_and(is_recent) {
             return None;
         }
-        // The newest record does not count: a start drops a torn one, and cannot always tell it from a damaged one.
+        // The newest record does not count: recovery drops that record if it is torn, and cannot always tell a torn record from a damaged
+        // one.
         let chosen = cx.passed.min(cx.accepted.decree().previous());
         let configuration = cx.configuration.number;
         let progress = Progress { configuration, chosen, log, ..Progress::default() };

@@ -1,10 +1,10 @@
-//! The evidence that lets a directory vote although it may have lost something [HARD-395].
+//! The evidence that lets a replica vote although its data directory may have lost promises or votes [HARD-395].
 //!
 //! | evidence | why nothing is missing |
 //! |---|---|
-//! | a primary knew this run before the configuration began | nobody has voted there before the loss |
+//! | a primary knew this process before the configuration began | nobody voted in that configuration before the loss |
 //! | a primary has answered, and has then got two more decrees chosen | a majority without this member refuses all from before the loss |
-//! | all other voting members have answered, and every majority has a sound one | what was chosen, or still can be, is in an answer |
+//! | all other voting members have answered, and every majority has a complete log | what was chosen, or still can be, is in an answer |
 //! | nobody has a history | the set or the configuration is new |
 //! | an operator vouches | |
 
@@ -19,20 +19,20 @@ use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 /// How long a replica listens before it acts on the silence of the others. The members of a set contact an absent
 /// member more often than that.
 const LISTENING: Duration = Duration::from_millis(500);
-/// The most listening time that one turn adds. A process that was frozen has not listened meanwhile.
+/// The most listening time that one call of `listen` adds. A process that was frozen has not listened meanwhile.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
 
-/// What the statements of the listed members, and the directory's own past, mean for founding a set [V7-54].
+/// Whether and how a set may be founded, given what the listed members have announced and what the directory has recorded [V7-54].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Founding {
-    /// Nobody has stated a history.
+    /// No member has reported a history of accepted log entries.
     #[default]
     Open,
-    /// No member states a history now, but one did earlier, or a silent founder is known to have been started. So all
-    /// founders have to answer: silence must not count as consent.
+    /// No member reports a history now, but one did earlier, or a silent founder is known to have been started. So all founders have to
+    /// answer: silence must not count as consent.
     ByAll,
-    /// Nobody states a history, and this member's directory was made the beginning of a new set.
+    /// No member reports a history, and the named member's directory was prepared as the starting state of a new set.
     From(MemberId),
     /// A member has accepted log entries in this configuration.
     Over,
@@ -132,8 +132,8 @@ impl Loss {
         cx.accepted.decree() < self.proved.chosen || cx.configuration.number < self.proved.configuration
     }
 
-    /// Whether the files of this directory prove that it has been in use in this configuration, or once held more than
-    /// it holds now.
+    /// Whether the files of this directory show that the directory has been in use in this configuration, or once held more than it holds
+    /// now.
     pub(super) fn has_history(&self, cx: &Context) -> bool {
         self.is_short(cx) || self.proved.is_damaged || cx.configuration.number <= self.proved.configuration
     }
@@ -143,9 +143,9 @@ impl Loss {
         !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
-    /// Whether no vote is known after the state that this directory begins with. That state is the start of a new
-    /// configuration, or a state that an operator has prepared. A log that ends at a checkpoint may also belong to an
-    /// idle member, but such a member states its history.
+    /// Whether no vote is known after the state that this directory begins with. That state is the start of a new configuration, or a state
+    /// that an operator has prepared. A log that ends at a checkpoint may also belong to an idle member, but such a member reports that it
+    /// has a history.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &Answer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
@@ -162,9 +162,9 @@ impl Loss {
         is_at_start && !may_have_served && !self.has_history(cx) && !self.answers.values().any(had_one)
     }
 
-    /// Whether the founders that have answered are enough to begin the set. They must be a majority of the voters and
-    /// of all members, and none of them may have promised a ballot whose owner is silent or in doubt. A sole voter
-    /// needs every answer: it can make a history alone, so any silent member may be the only witness of that history.
+    /// Whether the founders that have answered are enough to begin the set. They must be a majority of the voters and of all members, and
+    /// none of them may have promised a ballot whose owner is silent or may have lost data. A sole voter needs every answer: it can commit
+    /// entries alone, so any silent member may be the only witness of those entries.
     fn founders_suffice(&self, cx: &Context) -> bool {
         // The owner of a ballot has been a candidate. Unless that owner is sound, it may have won and forgotten its
         // victory.
@@ -229,7 +229,7 @@ impl Admission {
 }
 
 impl Loss {
-    /// The evidence that needs no primary.
+    /// Decides from the members' answers, without a primary's help, whether the directory lacks nothing.
     fn judge_answers(
         &self,
         cx: &Context,
@@ -285,7 +285,7 @@ impl Loss {
         if self.heard_of > cx.configuration.number || self.is_called_by_stranger(cx, circumstances.silence) {
             return Err(Wait::OtherSet);
         }
-        // A non-voting member may be the last witness of a history.
+        // A non-voting member may be the only one that still has the set's history, so its silence counts too.
         let silent: Vec<MemberId> = cx.peers.keys().copied().filter(is_silent).collect();
         match (silent.is_empty(), has_listened) {
             (true, true) => Ok(RareBranch::BeganWithAll),

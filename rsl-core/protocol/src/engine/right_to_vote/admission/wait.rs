@@ -1,4 +1,4 @@
-//! What a directory that may have lost something waits for, in words for the operator.
+//! What a replica waits for before it may vote, if its directory may have lost data. The texts are for the operator.
 
 use std::fmt;
 
@@ -31,7 +31,7 @@ pub enum Wait {
         /// The other members that may have lost something.
         lost: Vec<MemberId>,
     },
-    /// The replica's files prove that it held a decree that no member has delivered.
+    /// The replica's files show that it held a decree that no member has delivered.
     History {
         /// That decree.
         decree: Decree,

@@ -73,13 +73,13 @@ pub(super) struct Agreement {
     /// The members that do not vote. `legacy` has the members whose last status message had no announcement.
     non_voting: BTreeSet<MemberId>,
     legacy: BTreeSet<MemberId>,
-    /// The identity was settled before this run, or a majority has adopted it.
+    /// The identity was settled before this replica started, or a majority has adopted it.
     is_widely_known: bool,
     /// The attempt of this replica, if it is a primary.
     round: Option<Round>,
     /// When to ask the members again.
     ask_at: Instant,
-    /// The pause after that question.
+    /// The pause that follows the question at `ask_at`.
     pause: Duration,
     /// This replica has accepted a proposal or adopted the identity, and the proposer does not know that yet.
     has_news: bool,
@@ -106,7 +106,7 @@ impl Agreement {
         &self.claim
     }
 
-    /// The claim is on stable storage, and the replica announces it from here on.
+    /// The claim (what this replica knows about the set's identity) is on stable storage, and the replica announces it from here on.
     pub(super) fn stored(&mut self, now: Instant, claim: SetClaim) {
         assert!(
             self.claim.settled.is_none() || self.claim.settled == claim.settled,
@@ -130,7 +130,7 @@ impl Agreement {
         }
     }
 
-    /// Starts again in another configuration. The answers from the last one no longer count.
+    /// Starts again in another configuration. The answers from the previous configuration no longer count.
     pub(super) fn enter<'a>(&mut self, others: impl Iterator<Item = &'a Node> + Clone) {
         self.members =
             others.clone().map(|node| (node.id, self.members.get(&node.id).copied().flatten())).collect();
@@ -231,7 +231,7 @@ impl Agreement {
         view.leads() && view.promised.member == self.member
     }
 
-    /// Whether to ask the members: the identity is not settled, or a member that could know it does not.
+    /// Whether to ask the members: the identity is not settled, or a member that supports identities has not adopted it yet.
     fn wants_answers(&self) -> bool {
         self.claim.settled.is_none()
             || self.is_awaited()

@@ -22,7 +22,7 @@ use crate::engine::{ConnectionId, Direction, Founding, Limits, Origin, PeerLink,
 use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, ListHash, Message, Refusal, Statement, Supplement, VotingStatus};
 
-/// The pause after a claim could not be stored.
+/// The pause after a failed write of the identity file.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 
 /// What this state machine needs to know about the engine.
@@ -55,9 +55,10 @@ pub enum Step {
 pub enum Sender {
     /// Nothing suggests that the sender is anybody but the member that it names.
     Member,
-    /// A stranger that asks for a status. It gets an answer, so that it learns why it is refused [PROTO-48].
+    /// A sender that has failed the identity check, and asks for a status. It gets an answer, so that it learns why it is refused
+    /// [PROTO-48].
     Asker,
-    /// A stranger. The message is dropped.
+    /// A sender that has failed the identity check. The message is dropped.
     Stranger,
 }
 
@@ -139,7 +140,7 @@ impl SetIdentity {
         self.announcement.voting_status = Some(voting_status);
     }
 
-    /// Announces `statement` from now on.
+    /// Announces `statement`, which describes this replica's configuration and history, from now on.
     pub const fn set_statement(&mut self, statement: Statement) {
         self.announcement.statement = Some(statement);
     }
@@ -155,19 +156,21 @@ impl SetIdentity {
         self.is_adrift = yes;
     }
 
-    /// Sets whether the listed members still get time to answer. Meanwhile, a replica outside the list can be a
-    /// [source](Self::is_source) only if they have all answered.
+    /// Sets whether the listed members still get time to answer. Meanwhile, a replica outside the list can be a [source](Self::is_source)
+    /// only if all listed members have answered.
     pub const fn set_asking_list(&mut self, yes: bool) {
         self.is_asking_list = yes;
     }
 
-    /// Whether the directory is still adrift, and so must take no records from a member that has an identity.
+    /// Whether the directory is still adrift (empty, or has lost its identity), and so must take no records from a member that has an
+    /// identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
         self.is_adrift && self.settled().is_none()
     }
 
-    /// If the directory is adrift: a replica whose set identity it has heard and has not adopted, and that identity.
+    /// If the directory is adrift (empty, or has lost its identity): a replica that has announced a set identity which the directory has
+    /// not adopted, and that identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
         self.sender_filter.with_identity().filter(|_| self.is_adrift())
@@ -180,15 +183,15 @@ impl SetIdentity {
             && self.features().all(|(_, features)| features.is_some())
     }
 
-    /// Whether a directory that is adrift has to [adopt](Self::adopt) the set identity of this message's sender. It has
-    /// to if the sender invites it to a configuration that lists it, if the sender is the founder of a new set that
-    /// lists it, or if a majority of its own list names the same identity [V7-45].
+    /// Whether a directory that is empty or has lost its identity has to [adopt](Self::adopt) the set identity of this message's sender.
+    /// That is so if the sender invites this member to a configuration that lists the member, if the sender founds a new set that lists the
+    /// member, or if a majority of the directory's own list names the same identity [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
         let lists_me = sender.lists(self.member);
-        // A sender that is in doubt does not count. It may be the first member that was restored, while the others
-        // continue with the old history.
+        // A sender whose directory is new or may have lost data does not count. It may be the first member that was restored, while the
+        // others continue with the old history.
         let is_sound = sender.settled.is_some() && sender.voting_status != Some(VotingStatus::InDoubt);
         match message {
             Message::StatusResponse(_)
@@ -288,8 +291,8 @@ impl SetIdentity {
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
-    /// Two bit sets over the members, in the order of their ids: the members that this replica has heard in this run,
-    /// and the members that peers with the same list have [met](Supplement::met).
+    /// Two bit sets over the members, in the order of their ids: the members that this replica has heard from since it started, and the
+    /// members that peers with the same list have [met](Supplement::met).
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let (mut heard, mut stated) = (0, 0);
@@ -341,12 +344,12 @@ impl SetIdentity {
         self.sender_filter.has_heard(from.connection)
     }
 
-    /// Forgets what was stated on a connection. The driver calls this for each connection, after its last message.
+    /// Forgets what the sender has announced on a connection. The driver calls this for each connection, after its last message.
     pub fn forget_connection(&mut self, connection: ConnectionId) {
         self.sender_filter.forget(connection);
     }
 
-    /// The connections for which a statement is remembered.
+    /// The connections for which this replica remembers the sender's announcement.
     pub fn connections(&self) -> impl Iterator<Item = ConnectionId> {
         self.sender_filter.connections()
     }
@@ -400,7 +403,7 @@ impl SetIdentity {
         self.judge(now, view, from, message, announcement) != Sender::Stranger
     }
 
-    /// Like [`admits`](Self::admits), but tells the queries of strangers from those of members.
+    /// Like [`admits`](Self::admits), but also says whether a status query comes from a member or from a refused sender.
     pub fn judge(
         &mut self,
         now: Instant,
@@ -430,7 +433,7 @@ impl SetIdentity {
     ) -> Result<(), Refusal> {
         let header = message.header();
         let (member, own) = (header.member, self.settled());
-        // A numbered question has no member id, so the statement on its connection identifies the sender.
+        // A read index query or an inquiry has no member id, so the last announcement on its connection identifies the sender.
         let asker = self
             .caller(from, member)
             .filter(|_| member.is_empty())
@@ -467,8 +470,8 @@ impl SetIdentity {
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
-            // A directory that is adrift does not remember an identity that it does not believe, because a later
-            // primary would propose that identity.
+            // A directory that belongs to no set does not remember an unconfirmed identity, because a later primary would propose that
+            // identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
         }
@@ -528,8 +531,7 @@ impl SetIdentity {
         due.map(|due| due.max(self.store_after))
     }
 
-    /// The next step. The driver calls this after every message and every turn of the engine, until there is
-    /// none.
+    /// The next step. The driver calls this after every message and every turn of the engine, until it returns `None`.
     pub fn step(&mut self, now: Instant, view: View) -> Option<Step> {
         if self.storing || now < self.store_after {
             return None;
@@ -542,7 +544,7 @@ impl SetIdentity {
     /// The claim is on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
         self.storing = false;
-        // An identity that was adopted meanwhile has been stored after this claim.
+        // If an identity was adopted meanwhile, it was stored after this claim, and takes precedence.
         if self.settled().is_none() {
             self.agreement.stored(now, claim);
             self.announcement.claim = claim;

@@ -1,5 +1,5 @@
-//! What the process at the other end of each connection has stated, and whether that process is the member that it
-//! names. It must belong to this set, run at that member's address, and have the same list of members [V7-27].
+//! Remembers what the process at the other end of each connection has announced, and checks that the process is the member that it claims
+//! to be. The process must belong to this set, run at that member's address, and have the same list of members [V7-27].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,8 +28,8 @@ pub enum IdentityAlert {
         /// The identity of this replica's set.
         own: SetId,
     },
-    /// This replica's directory belongs to another set than the directories of its peers. It is never raised: a replica cannot tell
-    /// that from peers that run another set, so it reports [`OtherSet`](Self::OtherSet).
+    /// This replica's directory belongs to another set than the directories of its peers. This alert is never raised: a replica cannot tell
+    /// whether it or its peers have the wrong directory, so it reports [`OtherSet`](Self::OtherSet).
     Outsider {
         /// A member that participates.
         member: MemberId,
@@ -190,7 +190,7 @@ pub(super) struct SenderFilter {
 }
 
 impl SenderFilter {
-    /// Another configuration: forgets the replicas that are not members of it.
+    /// Enters another configuration, and forgets the replicas that are not its members.
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
         self.reached.retain(|member, _| peers.contains(member));
