@@ -1,4 +1,4 @@
-//! The records and small files that a turn writes, and the order in which they reach the disk.
+//! The records and small files that one turn of the event loop writes, and the order in which they reach the disk.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! The questions to the members that a change names, and what their answers rule out. A wish asks the members that it adds or moves, and
-//! then takes [its own steps](crate::Wish). A direct change, as legacy services make it, has only one step. So its primary asks all
-//! proposed members, introduces new directories, and refuses a change that would stop the set [HARD-395].
+//! Queries the members that a membership change names, and refuses the change if their answers show that it is unsafe. A wish, which is an
+//! operator's request for other members, queries the members that it adds or moves, and then takes [its own steps](crate::Wish). A direct
+//! change, as legacy services make it, has only one step. So the primary queries all proposed members, introduces new directories, and
+//! refuses a change that would stop the set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::wire::{Announcement, VotingStatus};
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
 
-/// The term in which the last change from or to a set with non-voting members was submitted.
+/// The term of the last submitted change whose old or new list has non-voting members.
 #[derive(Debug, Default)]
 pub struct LastChange(Mutex<Option<Term>>);
 
@@ -103,7 +104,7 @@ impl Change {
         Ok(Change { number, present, members, check })
     }
 
-    /// The questions to these members, which a wish adds or moves.
+    /// A change that only queries `nodes`, the members that an operator wants to add or move.
     pub(crate) fn for_wish(
         number: u32,
         present: Arc<MemberSet>,
@@ -125,7 +126,7 @@ impl Change {
         self.present.get(node.id).is_some_and(|known| is_same_place(known, node))
     }
 
-    /// The old entries of the members that move, if the caller has to ask who answers there.
+    /// The old entries of the members that move. Empty unless the caller has to check who answers at the old addresses.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
         let moved = self.members.nodes.iter().filter(|node| self.check == Check::Moved && !self.keeps(node));
         moved.filter_map(|node| self.present.get(node.id))
@@ -134,7 +135,7 @@ impl Change {
     /// Compares the answers at the new addresses with those at the addresses that are [left behind](Self::left_behind).
     ///
     /// # Errors
-    /// When a member runs at both.
+    /// When a member runs at both its old and its new address.
     pub fn review_moves(probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
         // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does not identify its process.
         let process = |probes: &[Probe], member| {
@@ -233,7 +234,7 @@ impl Change {
             return Err(ChangeRefused::EarlierRelease(*member, "several votes in flight"));
         }
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
-        // The steps of the wish wait for these.
+        // These absences are no reason to refuse, because the stepwise change waits until they end.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
         if absent.is_empty() || self.check == Check::Nothing {
             Ok(features)

@@ -27,7 +27,7 @@ pub struct Attempts<S> {
     next_round: Instant,
     /// The sources that have stalled, the most recent last.
     stalled: VecDeque<S>,
-    /// The oldest first.
+    /// The attempts in progress, the oldest first.
     running: Vec<Attempt<S>>,
     /// When any copy last made progress. Initially the time of the first call of `poll`.
     moved_at: Option<Instant>,
@@ -133,7 +133,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
-    /// Limits the stalled sources that are not among the `present` ones. An inviter may be a source again in a later round.
+    /// Limits how many stalled sources are remembered besides the `present` ones. Some are kept, because a replica that has invited this
+    /// one may be a source again in a later round.
     fn forget_former(&mut self, present: &[S]) {
         let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
         let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);

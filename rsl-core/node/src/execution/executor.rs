@@ -16,15 +16,15 @@ const READ_BACK_BYTES: u64 = 1 << 20;
 pub struct Executor<'a> {
     /// The node.
     pub state: &'a NodeState,
-    /// Its application.
+    /// The node's application.
     pub host: &'a dyn Host,
-    /// Its other threads.
+    /// The node's other threads.
     pub driver: &'a dyn ExecutionDriver,
 }
 
 /// The result of a step, for the driver.
 pub enum Performed {
-    /// Nothing.
+    /// The driver has nothing more to do.
     Done,
     /// For the statistics: a decree was executed. The values are its number of requests, and when it was queued.
     Executed(u32, Instant),

@@ -17,10 +17,10 @@ pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 /// Loads a saved state into a fresh object. The error says how the result differs from the state that was saved.
 type Load = Box<dyn FnOnce(&mut dyn Read) -> Result<(), String> + Send>;
 
-/// The check that a checkpoint must pass before it is published under its final name [V7-59].
+/// The test load that a checkpoint must pass before it is published under its final name [V7-59].
 pub struct Proof {
     pub(crate) run: Load,
-    /// The proof cannot disturb the live state, so execution may continue while it runs.
+    /// The check cannot disturb the live state, so execution may continue while it runs.
     pub(crate) needs_no_pause: bool,
 }
 
@@ -47,7 +47,7 @@ pub trait Host {
     /// When the application fails to take the snapshot. The checkpoint or copy then fails.
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
 
-    /// The proof for a checkpoint of the present state, if the application has one.
+    /// The check that a checkpoint of the present state must pass, if the application has such a check.
     fn proof(&self) -> Option<Proof> {
         None
     }
@@ -67,7 +67,7 @@ pub trait ExecutionDriver {
     /// Ends the replica.
     fn stop(&self, reason: StopReason);
 
-    /// A restart is about to execute this vote.
+    /// Reports that the restarting replica is about to replay this vote.
     fn replaying(&self, _: &Vote) {}
 
     /// Reports that a decree is completely executed, or skipped because a state on disk contains it. Reads may be waiting for this.
@@ -95,7 +95,7 @@ pub trait ExecutionDisk {
     /// When the log is damaged.
     fn read_votes(&self, first: Decree, last: Decree, bytes: u64) -> io::Result<Vec<Vote>>;
 
-    /// The files, for a save that is paced or proved.
+    /// The replica's files, which a save needs to pace its writes and to verify the checkpoint.
     fn files(&self) -> Option<&Files> {
         None
     }

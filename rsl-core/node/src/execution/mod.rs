@@ -1,6 +1,6 @@
 //! The half of a node that calls the application. It runs on another thread than the loop, so that a slow callback delays no vote.
 //!
-//! [`ExecutionOrder`] says what comes next, and an [`Executor`] does it.
+//! [`ExecutionOrder`] chooses the next step, and an [`Executor`] performs that step.
 
 mod attempts;
 mod executor;

@@ -75,15 +75,15 @@ pub enum NextVote {
 /// What the execution thread does next.
 #[derive(Debug)]
 pub enum Due {
-    /// Performs this step.
+    /// The thread performs this step.
     Step(Step),
-    /// Copies the state from another member, see [`Executor::state_request`](super::Executor::state_request).
+    /// The thread copies the state from another member, see [`Executor::state_request`](super::Executor::state_request).
     CopyState,
-    /// Wakes the callback thread, because notifications are due, and asks again.
+    /// The thread wakes the callback thread, because notifications are due, and asks again.
     Notifications,
-    /// Waits for a change of the queue.
+    /// The thread waits for a change of the queue.
     Nothing,
-    /// Ends.
+    /// The thread ends.
     End,
 }
 
@@ -112,7 +112,7 @@ pub struct ExecutionOrder {
     saves: Vec<SaveRequest>,
     /// A snapshot is being written. The next save waits, so that the engine gets the results in order.
     is_saving_snapshot: bool,
-    /// The executed decree that asked for a checkpoint. The next decree waits until `Save` or `Release` names this one.
+    /// The executed decree that asked for a checkpoint. Execution waits until the engine sends `Save` or `Release` for that decree.
     asked: Option<Decree>,
     /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
     hold: bool,
@@ -278,7 +278,7 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
-            // The fetch is incomplete and may lack a skip, so the queued decrees are left to the next start.
+            // The fetch is incomplete and may lack an order to skip a command, so the queued decrees are left to the next start.
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
@@ -422,7 +422,7 @@ impl ExecutionOrder {
         }
     }
 
-    /// Records that a decree cannot be executed, so that no later decree is.
+    /// Records that a decree cannot be executed, so that no later decree is executed either.
     pub(super) const fn note_gap(&mut self) {
         self.gap = true;
     }

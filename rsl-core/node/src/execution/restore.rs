@@ -1,4 +1,4 @@
-//! Adapts the application to the restore of a restart or a replay.
+//! Restores the application's state during a restart or an offline replay.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -23,7 +23,7 @@ pub struct Restoring<'a> {
     executor: Executor<'a>,
     /// The directory with the checkpoints.
     directory: &'a Path,
-    /// Whether the application is asked for the position of a state on disk, and how the start resumes from that position.
+    /// Whether the application is asked for the position of a state on disk, and how the replica resumes from that position.
     resumes: bool,
     resume: Option<Resume>,
     provenance: Provenance,
@@ -34,13 +34,13 @@ pub struct Restoring<'a> {
 }
 
 impl<'a> Restoring<'a> {
-    /// For the start of a replica.
+    /// Prepares the restore for a replica that starts.
     #[must_use]
     pub fn for_start(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
         Restoring { resumes: true, ..Restoring::for_replay(executor, directory) }
     }
 
-    /// For a replay, which never continues from a state on disk.
+    /// Prepares the restore for a replay, which never continues from a state on disk.
     #[must_use]
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
         let (provenance, hashes) = (Provenance::default(), Vec::new());
@@ -71,8 +71,8 @@ impl<'a> Restoring<'a> {
         Ok(!self.is_under_repair(reached) && needs)
     }
 
-    /// Scans the log for records and skips before the replay, because both follow the decree that they concern. The skips matter if the
-    /// logs were copied here without the repairs file [V7-58] [V7-53] [V7-52].
+    /// Scans the log before the replay for entries about earlier decrees, such as recorded digests and orders to skip a command. The orders
+    /// matter if the logs were copied here without the repairs file [V7-58] [V7-53] [V7-52].
     fn read_ahead(&self, after: Decree) {
         let service = &self.executor.state.service;
         let reads_records = |traits: &Traits| traits.has_digest || traits.version == 0;
@@ -187,7 +187,7 @@ impl RestoreTarget for Restoring<'_> {
 impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
-        // The operator has restored or recovered the commands before a fork for the present build [V7-53].
+        // Commands before a fork count as readable, because the operator has restored or recovered them for the present build [V7-53].
         if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
             self.executor.state.service.note_readable(fork.decree.next());
         }

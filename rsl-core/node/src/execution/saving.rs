@@ -1,4 +1,4 @@
-//! Saves and proves checkpoints: between two decrees, or concurrently with execution where that cannot disturb the application.
+//! Saves and verifies checkpoints: between two decrees, or concurrently with execution where that cannot disturb the application.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
@@ -116,7 +116,7 @@ impl Executor<'_> {
         Err(Saved::Failed)
     }
 
-    /// Whether the replica ends. A save that is cut short then counts as refused, because it deserves no alert.
+    /// Whether the replica is shutting down. A save that is cut short then counts as refused, because it deserves no alert.
     fn is_ending(&self) -> bool {
         self.state.service.is_abandoned() || !self.state.order.lock().has_loop()
     }
@@ -126,7 +126,7 @@ impl Executor<'_> {
         self.host.proof().filter(|_| !self.is_state_ahead())
     }
 
-    /// Returns the draft unless it fails its proof [V7-59].
+    /// Verifies the unpublished checkpoint with `proof`, and returns the checkpoint unless that check fails [V7-59].
     fn prove(&self, draft: Draft, proof: Option<Proof>, disk: &dyn ExecutionDisk) -> Result<Draft, Saved> {
         let Some((files, proof)) = disk.files().zip(proof) else { return Ok(draft) };
         let mut is_cut_short = false;
@@ -134,12 +134,12 @@ impl Executor<'_> {
             let failure =
                 (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
                     .err();
-            // A `load` may have taken the error of the stream for its end.
+            // The application's `load` may have mistaken a stream error for the end of the stream.
             is_cut_short = self.is_ending();
             if is_cut_short {
                 return Ok(());
             }
-            // A read error does not count as a failed proof.
+            // A read error does not show that the application's `save` or `load` is wrong.
             if failure.is_none() || !reader.has_failed() {
                 self.state.service.failed_save.lock().clone_from(&failure);
             }

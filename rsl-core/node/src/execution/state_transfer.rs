@@ -64,11 +64,11 @@ impl Recipient {
 /// What to do with a complete copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyStep {
-    /// Pass it to [`Executor::load_state`].
+    /// Pass the copy to [`Executor::load_state`].
     Load,
-    /// Keep it, and ask again soon.
+    /// Keep the copy, and ask again soon.
     Wait,
-    /// Drop it, and fetch another one.
+    /// Drop the copy, and fetch another one.
     Discard,
 }
 
@@ -136,9 +136,10 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
-            // A backup names the members, so no change of the members may lie between the executed decree and `decree`. No vote follows an
-            // undecided change, and a start executes every decided one. So that holds if no committed decree waits and the log is complete.
-            // A copied state may end at an undecided change, but that has no requests, and the backup leaves it out.
+            // A backup names the members, so no change of the members may lie between the executed decree and `decree`. No
+            // vote follows an undecided change, and a starting replica executes every decided change. So there is no such
+            // change if no committed decree waits and the log is complete. A copied state may end at an undecided change,
+            // but that change has no requests, and the backup omits it.
             let (executed, has_whole_log) =
                 (state.progress.executed(), state.stored.promised.lock().is_some());
             if state.progress.passed() > executed {
@@ -171,7 +172,7 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
-    /// The refusal for a member that must not get this replica's state, or `None` if it may [V7-45] [V7-47].
+    /// The refusal for a member that must not get this replica's state. `None` if the member may get the state [V7-45] [V7-47].
     #[must_use]
     pub fn refuse_member(self, request: &Request) -> Option<Answer> {
         let why = match request {
@@ -255,7 +256,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Has the application load the copy. The replica ends if it cannot.
+    /// Makes the application load the copy. The replica stops if the load fails.
     pub fn load_state(&self, copy: &mut TemporaryCheckpoint<'_>) {
         let (decree, path) = (copy.reader.header().executed, copy.path().to_owned());
         let lock = self.state.callbacks.exclusive();

@@ -46,7 +46,7 @@ impl Copies {
 }
 
 impl Files {
-    /// Changes a request for a checkpoint so that it resumes the partial copy, if that copy serves as well. `after` is the end of this
+    /// Changes a request for a checkpoint so that it resumes the partial copy, if that copy is still useful. `after` is the end of this
     /// replica's log, if the copy is to replace its state. Returns the source and the size. Does not wait for the disk.
     pub(crate) fn resume(
         &self,

@@ -42,7 +42,7 @@ use rsl_core_storage::{
     SaveAnswer, TemporaryCheckpoint, UnpublishedCheckpoint,
 };
 
-/// There is no current checkpoint.
+/// The value of `Files::checkpoint` while there is no current checkpoint.
 const NO_CHECKPOINT: u64 = u64::MAX;
 
 /// The files of a replica. Any thread may use them.
@@ -58,13 +58,13 @@ pub struct Files {
     checkpoint: AtomicU64,
     /// The checkpoints after the one that the start has loaded. A restart would skip them too.
     skipped: Vec<Decree>,
-    /// For the metrics.
+    /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
-    /// The caller of the start names the members, so a restart does not need a checkpoint to know them.
+    /// The caller names the members at startup, so the replica can restart without a checkpoint that lists them.
     pub(crate) has_members: bool,
-    /// Those are not the members that the directory has recorded for its first configuration [V7-54].
+    /// The caller's list of members differs from the list that the directory has recorded for its first configuration [V7-54].
     pub(crate) has_other_list: bool,
-    /// The directory was empty at the start, and this one beside it has a history that may be this replica's.
+    /// A neighbouring directory whose history may be this replica's. Set only if the replica's own directory was empty at startup.
     pub(crate) history_beside: Option<PathBuf>,
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
@@ -107,19 +107,19 @@ impl FileSettings {
 /// The checkpoints of a replica: the newest one, and what was done since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Checkpoints {
-    /// Decree, size in bytes, and time of the newest.
+    /// Decree, size in bytes, and time of the newest checkpoint.
     pub newest: Option<(Decree, u64, SystemTime)>,
-    /// How many were saved.
+    /// How many checkpoints were saved.
     pub saved: u64,
     /// How often the application declined to save.
     pub refused: u64,
     /// How many saves failed.
     pub failed: u64,
-    /// How many were copied from other members.
+    /// How many checkpoints were copied from other members.
     pub copied: u64,
-    /// Damaged logs and checkpoints.
+    /// The number of damaged logs and checkpoints.
     pub damaged_files: u64,
-    /// The time for saving and copying them.
+    /// The total time spent saving and copying checkpoints.
     pub time: Duration,
 }
 
@@ -221,7 +221,7 @@ impl Files {
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
     }
 
-    /// The newest checkpoint that this run has loaded, saved or copied.
+    /// The newest checkpoint that the replica has loaded, saved or copied since it started.
     pub fn current_checkpoint(&self) -> Option<Decree> {
         Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NO_CHECKPOINT).map(Decree)
     }
@@ -397,7 +397,7 @@ impl Files {
         CheckpointWriter::new(&self.directory, new)
     }
 
-    /// Saves a checkpoint with `next_vote` in its header. After a failure the previous one stays [HARD-575] [HARD-362].
+    /// Saves a checkpoint with `next_vote` in its header. After a failure the previous checkpoint stays [HARD-575] [HARD-362].
     pub fn save(
         &self,
         request: &SaveRequest,
@@ -407,7 +407,7 @@ impl Files {
         self.draft(request, next_vote, write).map_or_else(|ended| ended, |draft| self.publish(draft))
     }
 
-    /// The first half of a save. `Err` is the result of a save that was refused or has failed.
+    /// Writes a checkpoint without publishing it. `Err` is the result of a save that was refused or has failed.
     pub(crate) fn draft(
         &self,
         request: &SaveRequest,
@@ -451,7 +451,7 @@ impl Files {
         draft.file.discard(&self.directory);
     }
 
-    /// The second half of a save.
+    /// Completes a save by publishing the checkpoint under its final name.
     pub(crate) fn publish(&self, draft: Draft) -> Saved {
         // The checkpoint header has no room for the history's hash, so the identity file holds it. The node retries a failed write.
         let _ = self.write_identity();

@@ -11,7 +11,7 @@ const SHORTEST_YIELD: Duration = Duration::from_millis(1);
 /// The longest sleep for yielding to the log, because a shutdown may have to wait for it.
 const LONGEST_YIELD: Duration = Duration::from_millis(100);
 
-/// The time, for pacing and for metrics. No decision depends on it.
+/// A clock for pacing and for metrics. No decision depends on it.
 pub trait Timer: std::fmt::Debug + Send + Sync {
     /// The time since a fixed moment.
     fn elapsed(&self) -> Duration;
@@ -201,7 +201,7 @@ mod tests {
         let mut read = Vec::new();
         RateLimited::new(&bytes[..], rate, &timer).read_to_end(&mut read).unwrap();
         assert_eq!(read, bytes);
-        // The first part after the pause is free, and each stream may end with a pause that is not taken yet.
+        // The first part after the pause is not delayed, and each stream may end while it still owes a short pause.
         assert!(timer.elapsed() >= Duration::from_millis(790) - 2 * SHORTEST_RATE_PAUSE);
         let mut writer = RateLimited::new(Vec::new(), 0, &timer);
         writer.write_all(&bytes).unwrap();

@@ -46,7 +46,8 @@ pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> 
 }
 
 impl Files {
-    /// Those of the checkpoint and the later logs that were deleted or truncated, and that no other file replaces. The newest is last.
+    /// The needed files (the checkpoint and the later logs) that were deleted or truncated, and that no other file replaces.
+    /// The newest file comes last.
     fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
         let (logs, next) = (self.index().files(), checkpoint.map_or(Decree::ZERO, Decree::next));
         let needed = &logs[logs.iter().rposition(|log| log.name <= next).unwrap_or(0)..];
@@ -63,7 +64,7 @@ impl Files {
         if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
     }
 
-    /// Whether a restart would reach this decree from an older checkpoint, or from the beginning.
+    /// Whether a restarted replica could replay the logs up to this decree, from an older checkpoint or from the beginning.
     fn leads_to(&self, decree: Decree, listing: &Listing) -> bool {
         let (from, mut chain) =
             (listing.checkpoints.iter().copied().rfind(|older| *older < decree), self.chain.lock());

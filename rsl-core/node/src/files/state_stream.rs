@@ -90,7 +90,7 @@ impl Watch {
         }
     }
 
-    /// Returns the first four bytes that are no keep-alive.
+    /// Returns the first four bytes that are not a keep-alive.
     fn skip_keep_alives(&self, from: &mut dyn Read) -> io::Result<[u8; 4]> {
         let mut bytes = [0; 4];
         while from.read_exact(&mut bytes).map(|()| bytes == KEEP_ALIVE)? {

@@ -1,4 +1,5 @@
-//! Keeps the files that the earlier build of a service needs during an upgrade: the last checkpoint that it can load, and the logs [V7-63].
+//! Keeps the files that the earlier build of a service needs during an upgrade: the last checkpoint that this build can
+//! load, and the logs [V7-63].
 
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::format::FileName;
@@ -18,14 +19,14 @@ pub(super) struct WayBack {
 }
 
 impl Files {
-    /// Sets the version of the builds that must be able to return. With `None`, old files are deleted as usual.
+    /// Keeps the files that a rollback to this version of the service needs. With `None`, old files are deleted as usual.
     pub(crate) fn keep_way_back(&self, version: Option<u32>) {
         let known = &mut *self.way_back.lock();
         let checkpoint = known.and_then(|known| known.checkpoint);
         *known = version.map(|version| WayBack { version, checkpoint });
     }
 
-    /// Looks for the checkpoint again, because files have come or gone. Waits for the disk.
+    /// Finds the checkpoint for a rollback again, because files were added or deleted. Waits for the disk.
     pub(crate) fn find_way_back(&self) {
         let Some(WayBack { version, .. }) = *self.way_back.lock() else { return };
         let (disk, path) = (&**self.directory.disk(), self.directory.path());
@@ -36,7 +37,7 @@ impl Files {
         };
         for &decree in listing.checkpoints.iter().rev() {
             let is_known = self.way_back_checkpoint() == Some(decree);
-            // An error of the disk must not cost the checkpoint its protection.
+            // The known checkpoint is not read again, so that a disk error cannot end its protection from deletion.
             if is_known || is_of_newer_build(decree) == Some(false) {
                 let size = listing.size(FileName::Checkpoint(decree));
                 return self.set_way_back(Some(CheckpointInfo { decree, size }));
@@ -67,7 +68,8 @@ impl Files {
         Some((*self.way_back.lock())?.checkpoint?.decree)
     }
 
-    /// What other members are offered in place of the newest checkpoint. `None` if the logs do not lead on from an intact earlier state.
+    /// The older checkpoint and logs that other members are offered in place of the newest checkpoint. `None` if the logs do not continue
+    /// from an intact earlier state.
     pub(crate) fn offered(&self) -> Option<LogRange> {
         let CheckpointInfo { decree, size } =
             (*self.way_back.lock())?.checkpoint.unwrap_or(CheckpointInfo { decree: Decree::ZERO, size: 0 });

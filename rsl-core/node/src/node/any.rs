@@ -19,7 +19,7 @@ use crate::wire::admin::{Edit, Findings, Wanted};
 
 /// The node that a driver runs.
 pub enum AnyNode {
-    /// The node of every service.
+    /// The regular node, which all services run.
     Engine(Box<ReplicaNode>),
     /// The node for comparisons with the legacy library.
     Legacy(Box<LegacyNode>),
@@ -60,7 +60,7 @@ impl AnyNode {
         matches!(self, AnyNode::Legacy(_))
     }
 
-    /// `None` for a legacy node.
+    /// The engine, or `None` for a legacy node.
     pub fn engine(&self) -> Option<&Engine> {
         match self {
             AnyNode::Engine(node) => Some(node.core()),
@@ -68,7 +68,7 @@ impl AnyNode {
         }
     }
 
-    /// In place of a turn while the loop is paused: only a legacy node still answers status queries [PROTO-171].
+    /// Runs instead of `turn` while the loop is paused. Only a legacy node still answers status queries then [PROTO-171].
     pub fn paused_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
         if let AnyNode::Legacy(node) = self {
             node.paused_turn(now, actions);

@@ -12,7 +12,7 @@ use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberSet};
 
-/// The time and the environment of one turn.
+/// The time and the environment of one turn, which is one iteration of the event loop.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn<'a> {
     pub(crate) now: Instant,

@@ -18,7 +18,7 @@ use crate::shared::{NodeState, Taken};
 use crate::storage::LogWriteError;
 use crate::types::{Ballot, Decree, Instant, MemberId, ProtocolVersion};
 
-/// What other threads see of a core after its turn.
+/// The state of the consensus core that other threads see after each turn of the loop.
 pub(super) struct CoreState {
     pub(super) role: Role,
     pub(super) version: ProtocolVersion,
@@ -169,8 +169,8 @@ impl Dispatcher {
         }
     }
 
-    /// Accepts messages without asking the application, and returns the answers for the core, if it has asked. An acknowledgement is
-    /// then ready as soon as its record is durable.
+    /// Accepts messages without asking the application. Returns the answers to the core's questions about them, if there were any. An
+    /// acknowledgement is then ready as soon as its record is durable.
     pub(super) fn accept_messages(&mut self) -> Option<Vec<Event>> {
         let mut answers = Vec::new();
         self.output.effects.retain(|effect| {

@@ -16,7 +16,7 @@ use crate::engine::{Apply, Effect, Question, Role, Status, StopReason};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId};
 
-/// The work of a turn that follows its messages.
+/// The work that a turn of the loop does after it has sent its messages.
 #[derive(Default)]
 pub(super) struct Rest {
     applies: Vec<Apply>,

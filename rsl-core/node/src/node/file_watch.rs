@@ -18,11 +18,11 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct FileWatch {
-    /// When the last check began, and when the last check began that recorded new progress of the application.
+    /// When the last check began. `noted_at` counts only the checks that recorded new progress of the application.
     checked_at: Instant,
     noted_at: Option<Instant>,
     is_checking: bool,
-    /// The files that a restart would miss.
+    /// The missing files that the replica needs to restart.
     lost: Vec<FileName>,
     is_gone: bool,
     /// Set while a new checkpoint has to replace the lost files. The inner value is the current checkpoint when the repair began.
@@ -84,7 +84,7 @@ impl FileWatch {
         }
     }
 
-    /// Handles an operator's `rsl vouch`. The mark for it is removed as soon as the directory is sound.
+    /// Handles an operator's `rsl vouch`. The command's marker is removed as soon as the member's log is complete.
     pub(super) fn take_vouch(cx: &mut Context) {
         if !std::mem::replace(&mut cx.metadata.is_vouched, true) && cx.core.must_relearn() {
             tracing::warn!(
@@ -118,7 +118,7 @@ impl FileWatch {
                 return false;
             }
             Ok(Whereabouts::Moved) => cx.reports.tell_moved(now, &path),
-            // The replica keeps running: a restart would find an empty directory, and the state in memory may be the last copy.
+            // The replica keeps running: after a restart it would find an empty directory, and the state in memory may be the last copy.
             Ok(Whereabouts::Gone) if !std::mem::replace(&mut self.is_gone, true) => {
                 cx.events.push(Event::Differs)
             }
@@ -141,11 +141,12 @@ impl FileWatch {
         renews
     }
 
-    /// Replaces a lost checkpoint or older log only once in a run, because the service itself may be moving those files away. The newest
-    /// log is always replaced. Returns whether a repair begins.
+    /// Replaces a lost checkpoint or older log only once between restarts, because the service itself may be moving those files away. The
+    /// newest log is always replaced. Returns whether a repair begins.
     fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
-        // The newest log may begin below its name [V7-21]. A start needs a checkpoint that reaches the name.
+        // The newest log may begin before the decree in its file name [V7-21]. To restart, the replica needs a checkpoint
+        // that reaches that decree.
         let newest = cx.files.index().files().last().map(|log| log.name);
         let is_news = |name: &FileName| !self.lost.contains(name);
         let has_lost_newest =

@@ -1,4 +1,4 @@
-//! What enters a node, and what leaves it.
+//! The inputs and outputs of a node: events and actions.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -108,7 +108,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the action waits for unwritten metadata: it could reveal that metadata to others, or must stay in order with one that could.
+    /// Whether the action must wait until the pending metadata is written. An action waits if it could reveal that metadata to others, or
+    /// if it must stay in order with such an action.
     pub(super) const fn waits_for_metadata(&self) -> bool {
         !matches!(
             self,
@@ -126,7 +127,7 @@ impl Action {
 /// A fact on which nothing in the protocol depends.
 #[derive(Debug)]
 pub enum Observation {
-    /// The replica has another role.
+    /// The replica's role has changed.
     Role(Role),
     /// The member that is probably primary, or the empty id [PROTO-126].
     Primary(MemberId),

@@ -88,7 +88,8 @@ impl OtherCore {
     }
 }
 
-/// One run of a replica around an [`OtherCore`]. [`ReplicaNode`](super::ReplicaNode) explains the methods of the same names.
+/// A replica that uses an [`OtherCore`], from its start to its stop. [`ReplicaNode`](super::ReplicaNode) explains the
+/// methods of the same names.
 pub struct LegacyNode {
     pub(super) core: Box<dyn DynCore>,
     /// The state of the core after its last turn.

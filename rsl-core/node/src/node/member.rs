@@ -1,4 +1,4 @@
-//! The parts that a member of this library has beyond a legacy one, and the order in which they run in a turn.
+//! The parts of a member that the legacy library lacks, and the order in which they run in each turn of the event loop.
 
 use std::mem;
 use std::net::SocketAddrV4;
@@ -45,7 +45,7 @@ pub(crate) struct Member {
     scrub: Option<Schedule>,
     /// The reason for which the replica restarts at the end of this turn.
     restart: Option<StopReason>,
-    /// The values of these conditions that the engine got last.
+    /// The values of these two conditions, as last reported to the engine.
     has_legacy_peers: bool,
     awaits_identity: bool,
 }
@@ -100,7 +100,7 @@ impl Member {
         }
     }
 
-    /// Tells the engine what holds for the whole turn, before its other events.
+    /// Tells the engine the conditions that hold for the whole turn. They precede the turn's other events.
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let (Turn { now, environment, .. }, identity) = (turn, &mut self.identity);
         if cx.metadata.is_vouched {
@@ -120,7 +120,7 @@ impl Member {
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
         let has_legacy_peers = environment.has_legacy_peers();
-        // The system of a frozen member accepts connections too, so only a member's own messages show its library.
+        // The operating system of a frozen member accepts connections too, so only a member's own messages show which library it runs.
         let has_spoken = || identity.machine.features().any(|(_, features)| features == Some(0));
         cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_spoken());
         if mem::replace(&mut self.has_legacy_peers, has_legacy_peers) != has_legacy_peers {
@@ -238,7 +238,7 @@ impl Member {
         }
     }
 
-    /// The latest time for the next turn. `is_idle`: the engine has no timer.
+    /// The latest time for the next turn. `is_idle` means that the engine has no timer.
     pub(super) fn deadline(&self, cx: &Context, is_idle: bool) -> Option<Instant> {
         // An idle engine has no timer. Without this deadline, the member would never notice a hung application or deleted files.
         let periodic = is_idle.then(|| cx.absences.check_at());
@@ -271,7 +271,7 @@ impl Member {
     pub(super) fn shown_role(&self, cx: &Context) -> Role {
         let progress = &cx.state.progress;
         match cx.core.role() {
-            // The application is not notified of a term whose only purpose is to commit a skip [V7-52].
+            // The application is not notified of a term whose only purpose is to commit the order to skip a command [V7-52].
             Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
             // A primary that prepares again to outbid a promise stays primary for the application [V7-42].
             Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,
@@ -327,7 +327,7 @@ impl Member {
                     return None;
                 }
             }
-            // The checkpoint would make the wrong list permanent.
+            // The checkpoint would make the wrong list of members permanent.
             Effect::Apply(Apply::Save(request))
                 if self.identity.has_other_list_for(request.configuration.number) =>
             {

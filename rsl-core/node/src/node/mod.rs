@@ -70,7 +70,7 @@ pub struct NodeSettings {
     pub accept_all_messages: bool,
     /// How often the files are checked for damage. `None`: never.
     pub scrub_interval: Option<Duration>,
-    /// Why the last run has ended, if the replica restarts in place.
+    /// Why the replica last stopped, if it is restarting in place.
     pub last_stop: Option<StopReason>,
     /// Where the clients of the service reach this member.
     pub client_address: Option<Bytes>,
@@ -103,7 +103,7 @@ impl NodeSettings {
     }
 }
 
-/// One run of a replica around the engine.
+/// A replica that uses the engine, from its start to its stop.
 ///
 /// A driver passes events to [`handle`](Self::handle), runs a [`turn`](Self::turn) when something has arrived or the
 /// [`deadline`](Self::deadline) is reached, and performs the [actions](Action) of both.
@@ -116,15 +116,15 @@ pub struct ReplicaNode {
     waiting_since: Option<Instant>,
     /// The deadline of the engine. It changes only in the engine's turns.
     core_due_at: Option<Instant>,
-    /// Empty between turns, and kept to reuse its memory.
+    /// A buffer for received events. It is empty between turns, and is kept to reuse its memory.
     arrived: Vec<NodeEvent>,
 }
 
 impl ReplicaNode {
-    /// Makes the node from what a start has found, after [`NodeState::restored`].
+    /// Makes the node from the data that was read at startup. Call [`NodeState::restored`] first.
     ///
     /// # Panics
-    /// If the start has not opened the identity file.
+    /// If `started` lacks the contents of the identity file.
     pub fn new<J>(
         mut settings: NodeSettings,
         state: &Arc<NodeState>,
@@ -152,7 +152,7 @@ impl ReplicaNode {
     }
 }
 
-/// Completes the settings and the shared state from each other, and returns what the consensus core starts from.
+/// Copies values between the settings and the shared state, and returns the initial state of the consensus core.
 fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Started<J>) -> Restart {
     let mut restart = Restart::from(started.recovered.clone());
     (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
@@ -164,7 +164,7 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart
 }
 
-/// If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
+/// If the application declined to save during the replay, saving stays off until the application allows it again [XFER-46].
 fn first_event<J>(started: &Started<J>) -> Option<Event> {
     started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)))
 }

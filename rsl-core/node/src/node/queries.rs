@@ -1,4 +1,4 @@
-//! What other threads ask the loop of a node.
+//! The queries that other threads send to the event loop of a node.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl ReplicaNode {
         self.cx.settings.engine.receive_timeout
     }
 
-    /// What `rsl check` asks for.
+    /// The findings that `rsl check` requests.
     pub fn findings(&self, now: Instant) -> Findings {
         let mut findings = Findings::default();
         findings.requests = self.cx.state.history.lock().sample();
@@ -75,7 +75,7 @@ impl ReplicaNode {
         findings
     }
 
-    /// `None` unless the application is a `Replicated`.
+    /// The status of the service. `None` unless the application is a `Replicated`.
     pub fn service_status(&self, now: Instant) -> Option<ServiceStatus> {
         self.member.service_status(&self.cx, now)
     }
@@ -88,10 +88,10 @@ impl ReplicaNode {
         self.member.take_order(&mut self.cx, now, order)
     }
 
-    /// The first step of a wish: the members that have to answer at the addresses that the edit gives them.
+    /// Prepares an operator's change of the members. The result names the members that must answer at their new addresses.
     ///
     /// # Errors
-    /// When the edit cannot be right in any set.
+    /// When the edit would be invalid for any set.
     pub fn questions_for(&self, now: Instant, edit: &Edit, is_forced: bool) -> Result<Change, ChangeRefused> {
         questions_for(self.wanted(now), self.cx.core.version(), edit, is_forced)
     }
@@ -101,12 +101,12 @@ impl ReplicaNode {
         self.member.wishes.add(now, wish);
     }
 
-    /// Whether any caller waits at this member for a wish.
+    /// Whether any caller waits at this member for a change of the members.
     pub fn has_open_wishes(&self) -> bool {
         self.member.wishes.are_open()
     }
 
-    /// The present members, and the recorded wish with what it waits for.
+    /// The present members and, during an unfinished change, the wanted members and what the change waits for.
     pub fn wanted(&self, now: Instant) -> Wanted {
         self.member.wanted(&self.cx, now)
     }
@@ -147,7 +147,8 @@ impl ReplicaNode {
         absent
     }
 
-    /// Whether the replica that answers for a member at its proposed address is not that member. Only a present voter needs its directory.
+    /// Detects that another replica answers in place of a member at its proposed address. Only a present voter must answer
+    /// from its known directory.
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let own = *self.cx.state.set_identity.lock();
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
@@ -185,7 +186,7 @@ pub(super) fn questions_for(
     let has = |node: &Node| wanted.iter().chain([&members]).any(|list| list.contains(node.id));
     let mut nodes = match edit {
         Edit::Set(nodes) => nodes.clone(),
-        // The judge says what is wrong with an edit that names the wrong member.
+        // An edit that names the wrong member is refused later, by `Lists::judge`.
         Edit::Add(node) if !members.contains(node.id) => vec![node.clone()],
         Edit::Move(node) if has(node) => vec![node.clone()],
         _ => Vec::new(),
@@ -204,7 +205,7 @@ pub(super) fn questions_for(
             .filter_map(|list| list.get(node.id))
             .any(|known| is_same_place(known, node))
     });
-    // A new member begins without a vote, and the mark for that is a part of its host name.
+    // A new member begins as a non-voting member, which is marked in its host name.
     let longest = MAX_HOST_NAME - NON_VOTING.len();
     let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
     if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > longest) {

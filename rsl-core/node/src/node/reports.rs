@@ -19,7 +19,7 @@ pub(super) struct Reports {
     differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
     /// The rate limit for what a repair waits for: by text, so that the operator sees each change.
     repairs: LogLimit<String>,
-    /// Since when a legacy member is connected that cannot read the votes of the set.
+    /// Since when a legacy member that cannot read the set's votes has been connected.
     excluded_since: Option<Instant>,
     /// The last refusal of this replica by another member.
     refusal: Option<(Instant, MemberId, Refusal)>,

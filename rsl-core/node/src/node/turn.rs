@@ -1,4 +1,4 @@
-//! The events of a node, the steps of its turn, and when the next turn is due.
+//! One turn of a node's event loop: its events, its steps, and when the next turn is due.
 
 use std::mem;
 use std::time::Duration;
@@ -100,7 +100,8 @@ impl ReplicaNode {
         }
         let mut arrived = mem::take(&mut self.arrived);
         environment.receive(&mut arrived);
-        // Read after receiving: the process may freeze at any moment, and a lease must not begin before its heartbeat has arrived.
+        // The clock is read after receiving: the process may freeze at any moment, and a lease must not begin before its
+        // heartbeat has arrived.
         let now = environment.now();
         arrived.drain(..).for_each(|event| self.take(now, event, actions));
         self.arrived = arrived;
@@ -182,7 +183,7 @@ impl ReplicaNode {
         }
         self.member.before_engine(&self.cx);
         self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.dispatcher.output);
-        // An application that waits for a skip cannot be asked: it has no state, and its thread is busy looking for a copy.
+        // An application that waits to skip a command cannot be asked: it has no state, and its thread is busy looking for a copy.
         if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
             while let Some(answers) = self.dispatcher.accept_messages() {
                 self.cx.core.handle(now, answers, &mut self.dispatcher.output);

@@ -67,7 +67,7 @@ impl Answers {
     /// Adds the batch of `applied.decree` to what the members compare.
     pub(super) fn publish(&mut self, applied: &mut Applied) {
         for (index, checksum) in self.checksums.drain(..) {
-            // The same answers in another order give another sum.
+            // The same answers in another order give another checksum.
             let mixed = (checksum ^ checksum >> 29).wrapping_mul(
                 (applied.decree.0 << 32 | u64::from(index) << 1 | 1).wrapping_mul(0x9E37_79B9_7F4A_7C15),
             );

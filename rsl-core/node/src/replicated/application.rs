@@ -8,7 +8,7 @@ use rsl_core_protocol::types::{Decree, Instant, SetId};
 use super::{Alarm, Batch, Done, Fingerprint, Notes, Time, Traits};
 use crate::ServiceState;
 
-/// Writes the state as it was when the application handed this out.
+/// Writes the state as it was when the application created this snapshot.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// A state in memory or on disk, whose commands are bytes.
@@ -47,7 +47,7 @@ pub trait Application {
     }
 }
 
-/// The notes of a state on disk.
+/// Access to the notes: the library's own metadata in the store of a state on disk.
 pub trait Store {
     /// Stores these notes, of which there may be none, and makes everything durable.
     fn sync(&mut self, notes: Notes) -> io::Result<()>;
@@ -59,7 +59,7 @@ pub trait Store {
 pub trait Answer: Sized {
     /// Appends the encoded answer.
     fn encode(&self, into: &mut Vec<u8>) -> io::Result<()>;
-    /// The answer that has these bytes.
+    /// Decodes an answer from these bytes.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 }
 
@@ -81,7 +81,7 @@ pub trait Host {
     fn set_identity(&self) -> Option<SetId>;
     /// Receives the application's alarm after each batch and each load, if the application keeps time.
     fn set_alarm(&self, alarm: Alarm);
-    /// What the core shares with the node of the present run.
+    /// What the core shares with the node that is currently running.
     fn service(&self) -> Arc<ServiceState>;
 }
 

@@ -66,7 +66,7 @@ pub struct Batch<'a, Answer> {
 }
 
 impl<T> Batch<'_, T> {
-    /// The decree of its commands.
+    /// The decree of the batch's commands.
     pub fn decree(&self) -> Decree {
         self.vote.decree()
     }
@@ -76,7 +76,8 @@ impl<T> Batch<'_, T> {
         self.rules.version
     }
 
-    /// Whether its commands need no check for unknown fields: the set has applied them before, or its version has admitted them [V7-53].
+    /// Whether the batch's commands need no check for unknown fields: the set has applied them before, or the set's version
+    /// has admitted them [V7-53].
     pub const fn is_trusted(&self) -> bool {
         self.is_trusted
     }
@@ -96,7 +97,7 @@ impl<T: Answer> Batch<'_, T> {
         let skipped = &self.rules.skipped;
         let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
-            // A store would commit the part that it has.
+            // Only a state in memory may stop early, because a store would commit the partial batch.
             if self.notebook.is_none() && self.service.is_abandoned() {
                 break;
             }

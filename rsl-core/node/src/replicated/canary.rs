@@ -1,4 +1,5 @@
-//! Notices that the objects of a factory share their data. A proof would then overwrite the state that executes [V7-59].
+//! Detects that the state objects from the application's factory share their data. Verifying a checkpoint by loading it into a new object
+//! would then overwrite the live state [V7-59].
 
 use std::io::{self, Write};
 
@@ -7,7 +8,7 @@ use rsl_core_protocol::wire::Checksum;
 use super::Application;
 use super::proof::caught;
 
-/// A canary that saves fewer bytes stays, because it costs little and also notices data that is shared only later.
+/// A canary that saves fewer bytes than this is kept, because it costs little and also detects data that becomes shared later.
 const MIN_COSTLY_LEN: usize = 1 << 20;
 
 /// The length and the checksum of what an object saves.
@@ -55,20 +56,21 @@ pub(super) struct Canary<A> {
 }
 
 enum Stage<A> {
-    /// The first object is still the live state. The value is its digest, if the object may end later.
+    /// The first object is still the live state. The value is its digest, if the object may be dropped later.
     Live(Option<u64>),
     Kept(A, Option<u64>),
-    /// The state has changed without the first object. A new object is checked in its place before each proof.
+    /// The first object was dropped, because the live state has changed without affecting it. A new object is checked in its place before
+    /// each checkpoint is verified.
     Ended,
 }
 
 impl<A: Application> Canary<A> {
-    /// Call it before a second object is made.
+    /// Records what the first object saves. Must be called before a second object is made.
     pub(super) fn new(first: &A) -> Canary<A> {
         Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
-    /// Looks at a new object before it is loaded. Only if new objects are alike can they replace the first one.
+    /// Inspects a new object before it loads a state. New objects can replace the first object only if they save the same contents.
     pub(super) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
             let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
@@ -85,7 +87,7 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Ends a costly first object once the state, which has this digest, has changed without it.
+    /// Drops a large first object once the live state, whose digest is `of_state`, has changed without affecting that object.
     pub(super) fn see_digest(&mut self, of_state: u64) {
         if let Stage::Kept(first, digest) = &mut self.stage
             && digest.take_if(|empty| *empty != of_state).is_some()
@@ -95,7 +97,7 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Looks for shared data before a proof. Execution must wait meanwhile.
+    /// Looks for shared data before a checkpoint is verified. Execution must wait meanwhile.
     pub(super) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
         let is_empty = match &self.stage {
             Stage::Live(_) => true,
@@ -115,7 +117,7 @@ impl<A: Application> Canary<A> {
     }
 }
 
-/// What shows of data that the objects share.
+/// The result of the check for data that the state objects share.
 pub(super) enum Sharing {
     Unseen,
     Seen,

@@ -27,20 +27,20 @@ const KEY_RECORD: u64 = u64::MAX - 1;
 const MAGIC: &[u8; 8] = b"RSLAPP01";
 /// Replaces `MAGIC` when the forgotten clients follow the remembered ones.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
-/// Precedes both of those, with the time and `Clients::earlier`, if the set has either.
+/// Begins the section with the time and `Clients::earlier`, if the set has either. It precedes `MAGIC` or `MAGIC_FORGOTTEN`.
 const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
-/// Precedes all other sections, with the idempotency keys, if the set has ever had a key.
+/// Begins the section with the idempotency keys, if the set has ever had a key. It precedes all other sections.
 const MAGIC_KEYS: &[u8; 8] = b"RSLAPP05";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Client {
-    /// The number of its last request.
+    /// The number of the client's last request.
     number: u64,
     /// `None` if the answer has no encoded form, or was dropped.
     answer: Option<Box<[u8]>>,
-    /// The fingerprint of that request's command. `None` if an earlier release has saved the record.
+    /// The fingerprint of the last request's command. `None` if an earlier release has saved the record.
     fingerprint: Option<Fingerprint>,
-    /// The value of `Clients::requests` at that request, which orders the clients by last use.
+    /// The value of `Clients::requests` at the client's last request, which orders the clients by last use.
     used: u64,
 }
 

@@ -2,15 +2,15 @@
 
 use rsl_core_protocol::wire::checksum;
 
-/// Deeper JSON counts as plain bytes.
+/// JSON that is nested deeper than this is treated as plain bytes.
 const MAX_DEPTH: usize = 128;
 
-/// What is known about a command. The comparison may miss a difference, and never invents one.
+/// The hashes of a command. Comparing them may miss a difference, and never invents one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// Checkpoints and stores have room for this hash alone.
+    /// The only hash that checkpoints and stores have room for.
     pub(super) stored: u64,
-    /// A hash that all forms of the command have. `None` after a load.
+    /// A hash that is the same for all encodings of the command. `None` if the fingerprint was loaded from a saved state.
     loose: Option<u32>,
     fields: Fields,
     /// An equal command may have another stored hash: a list may be a set, or a later build may have added an empty field.
@@ -50,7 +50,7 @@ impl Fingerprint {
     /// The fingerprint of JSON, or else of plain bytes.
     pub fn of(command: &[u8]) -> Fingerprint {
         let stored = fingerprint(command);
-        // The codec of an option puts this byte before its value, and the stored hash then depends on all order.
+        // An encoded option has this byte before its value. The stored hash then depends on the order of all bytes.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
         match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
             Some((loose, fields, has_other_forms)) => Fingerprint {
@@ -66,7 +66,7 @@ impl Fingerprint {
         Fingerprint::new(fingerprint(command), sum, true)
     }
 
-    /// Whether the command of a repeat is certainly not the first one.
+    /// Whether the repeated request certainly has a different command from the first request.
     pub(super) fn contradicts(self, repeat: Fingerprint) -> bool {
         let has_other_fields = self.fields.is_part_of(repeat.fields) || repeat.fields.is_part_of(self.fields);
         self.stored != repeat.stored
@@ -89,18 +89,17 @@ const EMPTY: [&str; 10] = [
     r#""00000000-0000-0000-0000-000000000000""#,
 ];
 
-/// An array or an object whose end has not come yet.
+/// A JSON array or object whose closing bracket has not been read yet.
 #[derive(Default)]
 struct Open {
     sum: u64,
     items: usize,
-    /// The name of the member whose value comes next.
+    /// The name of the JSON field whose value comes next.
     name: Option<u64>,
 }
 
-/// A hash of JSON without any order, and without members that are zero, empty or `null`. Also gives its fields, and says
-/// whether the hash has left anything out.
-/// `None` if the brackets and quotes do not match.
+/// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`. Also returns a summary of the fields, and says
+/// whether the hash has left anything out. `None` if the brackets and quotes do not match.
 fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
     let (mut open, mut rest, mut has_other_forms) = (Vec::<Open>::new(), json, false);
     let mut fields = Fields::default();
@@ -171,7 +170,7 @@ const fn mix(hash: u64, more: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// `None` unless the brackets and quotes match.
+/// Hashes JSON. `None` unless the brackets and quotes match.
 fn of_json(json: &[u8]) -> Option<u64> {
     // For each open object: the hash before it, and the sum of its members so far. An array has neither.
     let mut open: Vec<Option<(u64, u64)>> = Vec::new();

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::types::MemberId;
 
-/// How long a member waits for the answers to its writes before it ends, and a leader then for its successor. A connection attempt may
-/// hold up the end for five more seconds, and Docker kills a process after ten.
+/// How long a member waits for the answers to its writes before it ends, and how long a leader then waits for its successor. A connection
+/// attempt may hold up the end for five more seconds, and Docker kills a process after ten.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a transfer may take, and the time between two of its requests.
@@ -41,7 +41,8 @@ impl Shutdown {
         Shutdown { own, has_other_voters, relinquished_at: None }
     }
 
-    /// `leader` is this member while it takes requests, or the primary that it follows. `has_open_writes`: a caller waits for an answer.
+    /// Returns the next step. `leader` is this member while it takes requests, or else the primary that it follows. `has_open_writes` means
+    /// that a caller waits for an answer.
     pub fn step(
         &mut self,
         elapsed: Duration,
@@ -91,8 +92,8 @@ impl LeaderTransfer {
         LeaderTransfer { successor, next_request: Duration::ZERO }
     }
 
-    /// `leader` is as for [`Shutdown::step`]. `shown_leader` is the one that the service sees: a new leader shows itself only when it
-    /// has applied the writes of the earlier ones.
+    /// `leader` is as for [`Shutdown::step`]. `shown_leader` is the leader that the service sees: a new leader shows itself only when it
+    /// has applied the writes of earlier leaders.
     pub fn step(
         &mut self,
         elapsed: Duration,

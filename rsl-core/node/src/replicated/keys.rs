@@ -20,11 +20,11 @@ type Hash = [u64; 2];
 type Expiry = (u64, Hash);
 
 impl Key {
-    /// The key for a request whose time, `written`, may come from a slow clock. It counts as written at `latest`, the latest time that may
-    /// be right. The set has reached the time `of_set`.
+    /// The key for a request whose time, `written`, may come from a slow clock. The request counts as written at `latest`, the latest time
+    /// that may be right. The set has reached the time `of_set`.
     ///
     /// Every release measures a retention from the time of the set, which leaps forward when a majority of right clocks is back. So the
-    /// retention grows by what that time may lack.
+    /// retention grows by as much as the time of the set may be behind.
     pub(super) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
         let start = of_set.min(latest).max(written);
         Key {
@@ -211,7 +211,7 @@ mod tests {
             assert_eq!(keys.find(key(1), Time(1010), Time(1010)), None, "{of_set}");
             assert_eq!(keys.find(request, written, Time(1010)), Some(Err(NoAnswer::KeyExpired)), "{of_set}");
         }
-        // Without a doubt about the time, the key stays as it is.
+        // If the time is certain, the key stays as it is.
         for of_set in [0, 100, 9000] {
             assert_eq!(key(1).0.written_at(Time(100), Time(100), Time(of_set)), key(1).0);
         }

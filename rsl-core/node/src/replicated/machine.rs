@@ -29,7 +29,7 @@ const CLEARED: &str = "a new object of the state has changed the one that execut
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS_PER_RELEASE: u32 = 128;
 
-/// A digest that is due. Execution must not continue before [`Core::take_digest`] has had it.
+/// A digest that is due. It must be passed to [`Core::take_digest`] before execution continues.
 #[derive(Debug)]
 #[must_use]
 pub struct DueDigest {
@@ -72,10 +72,10 @@ pub struct Core<A> {
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
     canary: Mutex<Option<Canary<A>>>,
-    /// The factory has changed the state that executes.
+    /// The factory has changed the live state.
     is_cleared: AtomicBool,
     pub(super) traits: Traits,
-    /// The highest version of the set that a state here has had.
+    /// The highest version of the set that this member's state has ever had.
     version: AtomicU32,
     /// No digest is taken before this time, unless it is demanded or the log records it.
     digest_at: Mutex<Instant>,
@@ -234,8 +234,8 @@ impl<A: Application> Core<A> {
         Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
     }
 
-    /// Notes in a store that it still has a digest of the log, so that its next start can check it. An application may change its state in
-    /// any batch, even in the one with the record, so that needs another digest [V7-58].
+    /// Records in the store that the state still matches a digest in the log, so that the member can check the state when it restarts. An
+    /// application may change its state in any batch, even in the batch that records the digest, so the digest is taken again [V7-58].
     fn keep_covering_digest(&self, host: &impl Host, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
@@ -263,7 +263,7 @@ impl<A: Application> Core<A> {
     ) -> Result<(), Ended> {
         let (decree, mut unfinished) = (vote.decree(), None);
         let is_traced = service.execution_record.begin(decree);
-        // No command is to blame for a failure before the first one.
+        // No command is to blame for a failure before the first command.
         let mut applying = |index: Option<u32>| {
             unfinished =
                 Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
@@ -376,8 +376,8 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// Begins the run `run` with a saved state and its decree. Without a saved state, a state in memory starts empty, and a state on disk
-    /// stays as it is.
+    /// Loads a saved state with its decree. `run` identifies the present start of the replica. Without a saved state, a state in memory
+    /// starts empty, and a state on disk stays as it is.
     ///
     /// # Errors
     /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
@@ -406,7 +406,7 @@ impl<A: Application> Core<A> {
         self.publish(&mut state, &service, None);
         let mut applied = service.applied.lock();
         applied.restart(state.decree);
-        // The digests of the replaced state say nothing about this one.
+        // The digests of the replaced state say nothing about the loaded state.
         applied.digests.clear();
         applied.left_out = Some(applied.checked_at);
         (applied.delegated, applied.last_delegated) = (None, None);
@@ -415,7 +415,7 @@ impl<A: Application> Core<A> {
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);
-        // A store replays nothing, so this is its only check before it serves [V7-58].
+        // A state on disk replays nothing, so this digest is the only check before that state is served [V7-58].
         if let Some(decree) = covered {
             self.take_digest(DueDigest { decree, since: host.now() }, host);
         }
@@ -441,7 +441,7 @@ impl<A: Application> Core<A> {
         Ok((clients, state))
     }
 
-    /// Ends the old state before it loads the new one, for a service that has no memory for two. Reads wait meanwhile, and an error
+    /// Drops the old state before it loads the new one, for a service that has no memory for two states. Reads wait meanwhile, and an error
     /// leaves an empty object.
     fn load_instead(
         &self,
@@ -476,8 +476,8 @@ impl<A: Application> Core<A> {
         });
     }
 
-    /// The proof for a checkpoint of the current state. `None` if the checkpoint cannot be proved. Call [`check_intact`](Self::check_intact)
-    /// afterwards [V7-59].
+    /// The check that verifies a checkpoint of the current state. `None` if the checkpoint cannot be verified. Call
+    /// [`check_intact`](Self::check_intact) afterwards [V7-59].
     pub fn proof(&self) -> Option<Proof>
     where
         A: 'static,
@@ -506,10 +506,10 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Checks that the preparation of a proof has not harmed the state.
+    /// Checks that the live state is unharmed after a call of `proof`.
     ///
     /// # Errors
-    /// When the factory has changed the state that executes. The member must stop.
+    /// When the factory has changed the live state. The member must stop.
     pub fn check_intact(&self) -> io::Result<()> {
         if self.is_cleared.load(Ordering::Relaxed) { Err(io::Error::other(CLEARED)) } else { Ok(()) }
     }
@@ -525,7 +525,7 @@ impl<A: Application> Core<A> {
         if self.is_on_disk() { self.state.write().stored_position(host) } else { Ok(None) }
     }
 
-    /// Everything of a checkpoint that precedes the application's state.
+    /// The part of a checkpoint that precedes the application's state.
     fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
         let mut head = Vec::new();
         state.rules.save_as(self.traits.version, &mut head)?;
@@ -551,8 +551,8 @@ impl<A: Application> Core<A> {
     }
 }
 
-/// Compares the state with the digests that a decree records. That precedes the batch, so that a store gets the verdict in the same
-/// transaction as the record's position [V7-58].
+/// Compares the state with the digests that a decree records. The comparison precedes the batch, so that a store gets its result in the
+/// same transaction as the record's position [V7-58].
 fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
     let applied = &mut *service.applied.lock();
     for kind in vote.request_slices().take_while(|_| head.has_records).filter_map(Kind::about_the_past) {

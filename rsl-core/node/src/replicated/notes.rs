@@ -1,4 +1,4 @@
-//! The notes that the library keeps in the store of a state on disk, so that they are always as new as the state.
+//! The notes: metadata that the library keeps in the store of a state on disk, so that it is always as new as the state.
 //!
 //! | key | value |
 //! |---|---|
@@ -17,9 +17,9 @@ use super::{DigestRecord, RequestId, Rules, load_head};
 use crate::shared::StoredVerdict;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
-/// Replaces that while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].
+/// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].
 const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
-/// The length of note 0 without its verdict.
+/// The length of note 0 without the `StoredVerdict` at its end.
 const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
 /// Note 1 is rewritten when there are this many notes, or when the later notes exceed it by `MAX_EXCESS_BYTES`.
 const MAX_NOTES: u32 = 4096;
@@ -42,10 +42,10 @@ impl IntoIterator for Notes {
 /// Reads a note from the application's store.
 pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 
-/// Knows which notes the store has.
+/// Tracks which of the library's metadata entries (notes) the store has.
 #[derive(Debug, Default)]
 pub struct Notebook {
-    /// The highest key that counts.
+    /// The highest key of a note that is still valid.
     last: u32,
     /// The lengths of note 1, and of all later ones.
     base: usize,
@@ -68,11 +68,11 @@ fn unreadable_head() -> io::Error {
     io::Error::other("note 0 is damaged, or of a later release")
 }
 
-/// The end of note 0. Earlier releases do not write it.
+/// Reads the `StoredVerdict` at the end of note 0. Earlier releases do not write that part.
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     let (applied_by, record) =
         head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
-    // A record has a multiple of four bytes. One more says that the state has contradicted it.
+    // The length of a record is a multiple of four bytes. One extra byte means that the state has contradicted the record.
     let (record, mark) = record.split_at(record.len() & !3);
     let (record, is_certain) = (DigestRecord::decode(record), head.starts_with(CONTRADICTED));
     let is_contradicted = is_certain || !mark.is_empty();

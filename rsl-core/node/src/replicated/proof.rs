@@ -1,4 +1,4 @@
-//! Proves a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the saved state [V7-59].
+//! Verifies a checkpoint of a state in memory: a fresh object loads it, and must then have the digest of the saved state [V7-59].
 
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +11,7 @@ use crate::execution::Proof;
 /// What is known about the objects that a program makes for its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Objects {
-    /// The program expects only one object at a time, so its checkpoints get no proof.
+    /// The program expects only one object at a time, so its checkpoints are not verified by a test load.
     #[default]
     OneAtATime,
     /// The factory captures data, which all objects may share.
@@ -26,7 +26,7 @@ pub(super) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))))
 }
 
-/// Makes the proof for a state. `expected` is the state's digest, if it has one.
+/// Makes the check that verifies a state's checkpoint. `expected` is the state's digest, if it has one.
 pub(super) fn proof<A: Application + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: Option<u64>,

@@ -13,7 +13,7 @@ use super::{Kind, Position, Request, Time};
 /// The bytes that each decree counts against the limit, in addition to its own size.
 const OVERHEAD: usize = 512;
 
-/// A reader that begins inside a decree passes fewer requests than this before its first one.
+/// The number of requests between two stored offsets. A reader that begins inside a decree has to skip fewer requests than this.
 const OFFSET_INTERVAL: usize = 256;
 
 /// A decree as a stream sees it.
@@ -24,7 +24,7 @@ pub struct AppliedDecree {
     /// The indexes of the repeated and the skipped requests, in ascending order.
     repeats: Vec<u32>,
     answers: Encoded,
-    /// The bytes of the requests before each multiple of [`OFFSET_INTERVAL`]. The first reader that needs them adds them up.
+    /// The byte offset of each request whose index is a multiple of [`OFFSET_INTERVAL`]. Computed by the first reader that needs an offset.
     offsets: OnceLock<Vec<usize>>,
 }
 
@@ -38,7 +38,7 @@ impl AppliedDecree {
         self.vote.encoded().len() + self.answers.size() + OVERHEAD
     }
 
-    /// The time of its batch.
+    /// The time of the decree's batch.
     pub const fn time(&self) -> Time {
         self.time
     }
@@ -63,7 +63,7 @@ impl AppliedDecree {
         (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, len))
     }
 
-    /// The commands that the application got at `from` and later. An alarm has none.
+    /// The commands that the application got at `from` and later. An alarm is returned without a command.
     pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
         let first = if from.decree < self.vote.decree() { 0 } else { from.index as usize };
         self.requests_near(first).filter_map(move |(index, request)| {

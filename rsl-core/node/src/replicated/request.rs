@@ -18,7 +18,7 @@ const CHECKED: u8 = 4;
 const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
-/// An alarm with one of these in place of a command asks for a digest. An earlier release treats it as a plain alarm.
+/// An alarm with one of these two markers in place of a command asks for a digest. An earlier release treats it as a plain alarm.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
 /// An alarm with this prefix and a position orders a skip.
@@ -51,8 +51,9 @@ pub struct Key {
     pub retention: u64,
     /// The bytes that all keys may take with their answers.
     pub memory: u64,
-    /// By how many microseconds the clock of the table of keys was ahead of the request's time, as far as the writer knew. It is ahead
-    /// after an operator has set the time back, and while requests get the time of a slow clock. The age of the request depends on it.
+    /// By how many microseconds the clock of the table of keys was ahead of the request's time, as far as the writer knew.
+    /// That clock is ahead after an operator has set the time back, and while requests get the time of a slow clock. The age
+    /// of the request depends on this value.
     pub turned_back: u64,
 }
 
@@ -91,35 +92,35 @@ pub const TIMEKEEPING: Timekeeping = Timekeeping {
     skips: |vote| vote.request_slices().filter_map(Kind::skip_in).collect(),
 };
 
-/// What a request wants.
+/// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A command that is applied as often as it is in the log.
     Command,
-    /// A command that is applied once. Its leader has kept it out of the log if the client was forgotten.
+    /// A command that is applied once. The leader keeps it out of the log if the client was forgotten.
     Numbered(RequestId),
     /// Like `Numbered`, but from any member. Execution decides whether the client was forgotten.
     Checked(RequestId),
     /// A command that is applied once within the retention of its key. It always has a time.
     Keyed(Key),
-    /// Every member takes a checkpoint after its decree.
+    /// Every member takes a checkpoint after this request's decree.
     Checkpoint,
     /// The request only carries a time.
     Alarm,
-    /// The members take a digest of their state after its decree.
+    /// The members take a digest of their state after this request's decree.
     Check {
         /// An operator or a member waits for the digest, so no member skips it to save time.
         is_demanded: bool,
     },
-    /// The set has this version of its service from this decree on, unless it has a higher one.
+    /// Raises the set's version of the service to this value from this decree on. A higher version stays unchanged.
     Version(u32),
     /// The request's time replaces the time of the set, even if it is earlier.
     ResetTime,
     /// The command at this earlier position is not applied. Members read ahead in the log to find such a request in time.
     Skip(Position),
-    /// Members have had this digest after an earlier decree.
+    /// Records the digest that members have computed after an earlier decree.
     Digest(DigestRecord),
-    /// The commands up to this decree need no check for unknown fields. A service with a digest says that by its digests.
+    /// The commands up to this decree need no check for unknown fields. In a service with a digest, the recorded digests have this effect.
     Readable(Decree),
 }
 
@@ -167,7 +168,7 @@ impl Head {
 }
 
 impl Kind {
-    /// Writes all of a request that precedes its command.
+    /// Writes the part of a request that precedes its command.
     #[inline]
     pub fn write_head(self, time: Option<Time>, into: &mut BytesMut) {
         let (byte, id) = match self {
@@ -202,7 +203,7 @@ impl Kind {
         }
     }
 
-    /// The request, if it says something about an earlier decree: a skip or a record. Returns quickly for all other requests.
+    /// The kind of the request, if it concerns an earlier decree: `Skip`, `Digest` or `Readable`. Returns quickly for all other requests.
     #[inline]
     pub(crate) fn about_the_past(request: &[u8]) -> Option<Kind> {
         let rest = request.strip_prefix(&[ALARM])?;
@@ -225,7 +226,7 @@ impl Kind {
         })
     }
 
-    /// Whether it has a command for the application.
+    /// Whether a request of this kind has a command for the application.
     #[must_use]
     pub const fn has_command(self) -> bool {
         matches!(self, Kind::Command | Kind::Numbered(_) | Kind::Checked(_) | Kind::Keyed(_))
@@ -255,7 +256,7 @@ pub enum BadRequest {
 pub struct Request<'a> {
     /// The kind of the request.
     pub kind: Kind,
-    /// When it was submitted.
+    /// When the request was submitted.
     pub time: Option<Time>,
     /// The bytes for the application.
     pub command: &'a [u8],
@@ -303,7 +304,7 @@ impl Request<'_> {
         Ok(Request { kind, time, command: rest })
     }
 
-    /// Parses a committed request. Panics if it is unreadable, because a replica must stop rather than apply other commands than the rest.
+    /// Parses a committed request. Panics if it is unreadable, because a replica must stop rather than diverge from the other members.
     #[inline]
     pub(super) fn read(bytes: &[u8]) -> Request<'_> {
         Request::parse(bytes).unwrap_or_else(|error| panic!("{error}"))

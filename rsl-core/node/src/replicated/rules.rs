@@ -70,7 +70,7 @@ impl Rules {
     }
 }
 
-/// Reads all of a checkpoint that precedes the state of the application.
+/// Reads the part of a checkpoint that precedes the state of the application.
 pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
     load_head_as(u32::MAX, from)
 }
@@ -81,7 +81,7 @@ pub(super) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules
     Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))
 }
 
-/// The version of the build that has saved a state before the set had that version. Otherwise 0.
+/// The version of the build that has saved this state, if that version was higher than the set's at the time. Otherwise 0.
 pub fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
     let mut first = Vec::new();
     from.take(SAVED_BY.len() as u64).read_to_end(&mut first)?;

@@ -1,4 +1,4 @@
-//! The replicated state: an application of either kind, with the time, the rules and the position that belong to it.
+//! The replicated state: an application in memory or on disk, with the time, the rules and the position that belong to it.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::shared::{DigestRecord, StoredVerdict, Traits};
 
-/// A state on disk is made durable this often, so that a restart has little to repeat.
+/// A state on disk is made durable this often, so that a restarted member has little to replay.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The application as it was loaded last.
@@ -61,12 +61,12 @@ impl<A: Application> State<A> {
         self.is_torn
     }
 
-    /// The run of the replica that has loaded this state. Within a run the state only advances.
+    /// Identifies the start of the replica that has loaded this state. Until the next restart, the state only advances.
     pub const fn run(&self) -> u64 {
         self.run
     }
 
-    /// The application, to read it.
+    /// Read access to the application.
     pub const fn application(&self) -> &A {
         &self.application
     }
@@ -136,12 +136,12 @@ impl<A: Application> State<A> {
         })
     }
 
-    /// What a state on disk keeps of the digests in the log. The next batch stores it.
+    /// How a state on disk has compared with the digests in the log. The next batch stores this value.
     pub(super) fn stored_verdict(&mut self) -> Option<&mut StoredVerdict> {
         self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
     }
 
-    /// Stores a digest of the log that the state has as it is.
+    /// Stores a digest from the log that matches the current state.
     pub(super) fn store_covering(
         &mut self,
         record: DigestRecord,

@@ -32,7 +32,7 @@ impl<'a, T> Watched<'a, T> {
         result
     }
 
-    /// The result of the application's call, which has returned `result`.
+    /// Returns the application's `result`, or the stream's error if the application has swallowed that error.
     pub(super) fn finish(self, result: io::Result<()>) -> io::Result<()> {
         result.and(self.failure.map_or(Ok(()), Err))
     }
@@ -54,11 +54,11 @@ impl<T: Write> Write for Watched<'_, T> {
     }
 }
 
-/// What a save needs of the run that has loaded the state.
+/// What a save needs from the running replica that has loaded the state.
 #[derive(Clone, Default)]
 pub(super) struct Saver {
     pub(super) service: Arc<ServiceState>,
-    /// The checkpoints of a state on disk do not depend on its `save`.
+    /// False for a state on disk, whose checkpoints do not depend on the application's `save`.
     pub(super) makes_checkpoints: bool,
 }
 

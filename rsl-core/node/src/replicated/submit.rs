@@ -10,14 +10,15 @@ use super::clients::MAX_CLIENTS;
 use super::{Application, Core, Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
 use crate::{Refused, ServiceState};
 
-/// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
+/// The maximum number of pending requests of [`Core::submit_numbered`], which are neither executed nor aborted yet. Further
+/// callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
 
 /// One period of leadership of this member. A call that is polled late may find the member leading again, so it compares terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term(u64);
 
-/// The role of this member, in the order of execution.
+/// The role of this member, as far as execution has reached.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     is_recovered: AtomicBool,
@@ -58,7 +59,7 @@ pub enum Submission<Answer, Call> {
 }
 
 impl<A: Application> Core<A> {
-    /// The present leadership of this member, or its next one.
+    /// This member's present term as leader, or its next term if it does not lead.
     pub fn term(&self) -> Term {
         Term(self.leadership.ended_terms.load(Ordering::Acquire))
     }
@@ -79,8 +80,8 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Checks that a command may enter the log. It `needs` a version of the set. Returns the kind and the time for its request.
-    /// `clocks` reads the wall clock, and the node's monotonic clock.
+    /// Checks that a command may enter the log. `needs` is the version of the set that the command requires. Returns the kind and the time
+    /// for its request. `clocks` reads the wall clock, and the node's monotonic clock.
     ///
     /// # Errors
     /// When the command may not enter the log yet. The version never falls, so a command that passes is also valid in the log [V7-53].
@@ -120,7 +121,7 @@ impl<A: Application> Core<A> {
         Key { hash, retention, memory, turned_back: self.clients().keys.turned_back() }
     }
 
-    /// What tells a repeat of this command from another one.
+    /// The fingerprint that distinguishes a repeat of this command from a different command.
     pub fn fingerprint(&self, command: &[u8]) -> Fingerprint {
         super::state::fingerprint_of::<A>(self.traits)(command)
     }
@@ -151,7 +152,7 @@ impl<A: Application> Core<A> {
             .map_or_else(|| Submission::Submitted(submit()), Submission::Known)
     }
 
-    /// Begins a write at any member, which may take `timeout`.
+    /// Begins a write that any member may forward to the leader, and that may take up to `timeout`.
     ///
     /// # Errors
     /// When the client is forgotten. Execution alone cannot decide that, because the members need not agree on the clients that were
@@ -165,13 +166,13 @@ impl<A: Application> Core<A> {
 }
 
 impl Kind {
-    /// The kind of a write at any member.
+    /// The kind of a write that is forwarded to the leader.
     pub fn forwarded(id: Option<RequestId>) -> Kind {
         id.map_or(Kind::Command, Kind::Checked)
     }
 }
 
-/// Why one attempt of a write at any member has no answer.
+/// Why one attempt of a forwarded write has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The replica has returned the write before a leader accepted it, for instance to restart in place.
@@ -205,7 +206,7 @@ pub enum Next {
     FailAsUnknown,
 }
 
-/// The attempts of one write at any member.
+/// The attempts of one forwarded write.
 #[derive(Clone, Debug)]
 pub struct Retries {
     /// The write has a number or a key, so a retry cannot apply it twice.

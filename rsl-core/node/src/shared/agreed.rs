@@ -1,4 +1,4 @@
-//! The digests in the log, and the verdict that they give on this member's state. Nothing else judges a state [V7-58].
+//! Compares this member's state with the digests in the log. Only this comparison decides whether a state is wrong [V7-58].
 
 use crate::types::Decree;
 
@@ -18,7 +18,7 @@ impl DigestKind {
         self.scheme == other.scheme && self.since.max(other.since) <= self.version.min(other.version)
     }
 
-    /// Whether this build must have the recorded digest.
+    /// Whether this build must reproduce the recorded digest.
     pub(crate) fn is_bound_by(self, record: DigestRecord) -> bool {
         self.scheme == record.scheme && (self.since..=self.version).contains(&record.since)
     }
@@ -27,12 +27,13 @@ impl DigestKind {
 /// Why a digest is in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Basis {
-    /// A majority of the voters has it, and no running voter with an older build has another.
+    /// A majority of the voters has this digest, and no running voter with an older build has a different digest.
     #[default]
     Majority,
-    /// A voter with this version has it, and a newer build has another. That decides nothing, but the newer builds wait.
+    /// A voter with this version has this digest, and a newer build has a different digest. That decides nothing, but the
+    /// newer builds wait.
     OlderBuild(u32),
-    /// The member that an operator has chosen has it.
+    /// This is the digest of the member that an operator has chosen.
     Operator,
 }
 
@@ -47,7 +48,7 @@ pub struct DigestRecord {
     pub since: u32,
     /// See [`Traits::digest_scheme`](super::Traits::digest_scheme).
     pub scheme: u32,
-    /// Why it is in the log.
+    /// Why the digest is in the log.
     pub basis: Basis,
 }
 
@@ -89,16 +90,16 @@ impl DigestRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) record: DigestRecord,
-    /// The member neither serves nor leads. Otherwise it is only in dispute with an older build, and serves without being ready.
+    /// If true, the member neither serves nor leads. If false, it only disagrees with an older build, and serves without being ready.
     pub(crate) stops: bool,
 }
 
-/// What a state on disk remembers of the digests. A state in memory finds the same again when it replays its log.
+/// How a state on disk has compared with the digests in the log. A state in memory gets the same result again by replaying its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredVerdict {
-    /// See [`Agreement::applied_by`]. 0 unless that is above the version of the set.
+    /// See [`Agreement::applied_by`]. 0 unless that version is above the version of the set.
     pub(crate) applied_by: u32,
-    /// The digest that the state has contradicted, or else one that no later batch has outdated.
+    /// The digest that the state has contradicted, or else a digest that no later batch has outdated.
     pub(crate) record: Option<DigestRecord>,
     pub(crate) is_contradicted: bool,
     /// See [`Agreement::is_certain`].
@@ -110,29 +111,31 @@ pub(crate) struct StoredVerdict {
 pub(crate) struct Agreement {
     /// `None` if the application has no digest.
     pub(crate) kind: Option<DigestKind>,
-    /// The decree of the newest digest whose record was executed, whether or not it binds this build.
+    /// The decree of the newest digest whose record was executed, whether or not this build must reproduce that digest.
     executed: Decree,
-    /// The newest digest that decides, and an older build's digest after it. Execution may not have reached their decrees yet.
+    /// The newest digest from a majority or an operator, and a later digest with which an older build objects. Execution may not have
+    /// reached their decrees yet.
     expected: Option<DigestRecord>,
     objection: Option<DigestRecord>,
-    /// The newest of those at the start. The replay takes no digests before it.
+    /// The decree of the newest digest that was expected at startup. The replay takes no digests before that decree.
     at_start: Decree,
     /// The last record with which the state was compared.
     compared: Option<DigestRecord>,
-    /// The newest decree at which the state has matched a digest that decides, or was not bound by it.
+    /// The newest decree at which the state has matched a digest from a majority or an operator, or did not have to match that digest.
     pub(crate) reproduced: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,
-    /// The build had matched a digest before it contradicted one. So its state is wrong, and not its way to compute a digest.
+    /// The build had matched an earlier digest before it contradicted a later one. So the fault is in the state, not in the
+    /// digest function.
     is_certain: bool,
-    /// The store has brought its verdict from an earlier run, whose digest may have been at fault.
+    /// The contradiction was stored before the last restart, and the digest function of that time may have caused it.
     is_inherited: bool,
-    /// The newest version that has applied commands since the state last matched. A store keeps it through a rollback, so that the
-    /// mistakes of the withdrawn build do not count as those of an older one.
+    /// The newest version that has applied commands since the state last matched a digest. A store keeps this value through a rollback, so
+    /// that the mistakes of the withdrawn build are not blamed on an older build.
     pub(crate) applied_by: u32,
-    /// An operator has said that this state is right, which suspends its verdict.
+    /// An operator has said that this state is right, so a contradicted digest is ignored meanwhile.
     pub(crate) is_chosen: bool,
-    /// An operator has chosen the state after this decree. A replay may not lead to it, so it needs a checkpoint.
+    /// An operator has chosen the state after this decree. A replay might not reproduce that state, so the state needs a checkpoint.
     pub(crate) to_save: Decree,
 }
 
@@ -154,7 +157,7 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
-    /// The newest digest that decides, if it was recorded after the start, and its decree is not after `now`.
+    /// The newest digest from a majority or an operator, if it was recorded after the start, and its decree is not after `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
         self.expected
             .filter(|record| self.at_start < record.decree && record.decree <= now)
@@ -168,7 +171,7 @@ impl Agreement {
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         let record = self.contradicted.filter(|_| !self.is_chosen)?;
-        // A store that an older build has opened again was made by a build that the operator has withdrawn.
+        // Only a newer build waits. An older build stops, because its store was then written by a build that the operator has withdrawn.
         let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
         Some(Verdict { record, stops: !waits })
     }
@@ -184,12 +187,13 @@ impl Agreement {
         }
     }
 
-    /// Called when a start has read the records of its log.
+    /// Called when the starting replica has read the digest records in its log.
     pub(crate) fn begin_replay(&mut self) {
         self.at_start = self.newest_expected();
     }
 
-    /// Whether the digest of this decree has to be taken at any cost, or must be left out. `None` if the cost decides.
+    /// `Some(true)` if the digest of this decree must be taken at any cost, `Some(false)` if it must be skipped, `None` if
+    /// the cost decides.
     pub(crate) fn needs_digest(&self, decree: Decree) -> Option<bool> {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
         if is_of(self.objection) || (is_of(self.expected) && self.compared.is_none()) {
@@ -199,7 +203,7 @@ impl Agreement {
         }
     }
 
-    /// Takes a new digest of the state, whose record may be known already.
+    /// Compares a new digest of the state with the record for its decree, if that record is already known.
     pub(crate) fn take_digest(&mut self, decree: Decree, digest: u64) {
         if let Some(record) =
             [self.expected, self.objection].into_iter().flatten().find(|record| record.decree == decree)
@@ -208,7 +212,7 @@ impl Agreement {
         }
     }
 
-    /// Executes a record. `digest` is that of the state at its decree, if this member has taken it.
+    /// Executes a digest record. `digest` is this member's own digest at the record's decree, if it has taken that digest.
     pub(crate) fn execute(&mut self, record: DigestRecord, digest: Option<u64>) {
         if record.decree <= self.executed {
             return;
@@ -273,7 +277,7 @@ impl Agreement {
             .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())
     }
 
-    /// Takes over what a store has kept. Returns the decree of a digest that the state must have as it is.
+    /// Restores what a store has kept. Returns the decree of a recorded digest that the loaded state must match.
     pub(crate) fn resume(&mut self, stored: StoredVerdict) -> Option<Decree> {
         self.applied_by = self.applied_by.max(stored.applied_by);
         // A new way to compute the digest does not repair a state.

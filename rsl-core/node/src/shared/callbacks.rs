@@ -8,7 +8,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 /// Callbacks nest when one starts, replays or unloads another replica. Beyond this depth a thread counts as inside every replica.
 const MOST_NESTED: usize = 16;
 
-// These have no destructor, so they can still be read while the process exits.
+// These thread-local variables have no destructor, so they can still be read while the process exits.
 thread_local! {
     static DEPTH: Cell<usize> = const { Cell::new(0) };
     static REPLICAS: [Cell<usize>; MOST_NESTED] = const { [const { Cell::new(0) }; MOST_NESTED] };
@@ -35,22 +35,22 @@ impl Drop for Inside {
 }
 
 impl CallbackLock {
-    /// The lock for the next run of the same replica.
+    /// The lock for the same replica after its next restart.
     pub fn for_next_run(&self) -> CallbackLock {
         CallbackLock { lock: RwLock::default(), replica: Arc::clone(&self.replica) }
     }
 
-    /// For a callback that changes the state.
+    /// Takes the lock for a callback that changes the state.
     pub fn exclusive(&self) -> (RwLockWriteGuard<'_, ()>, Inside) {
         (self.lock.write(), self.unlocked())
     }
 
-    /// For a callback that reads the state.
+    /// Takes the lock for a callback that reads the state.
     pub fn shared(&self) -> (RwLockReadGuard<'_, ()>, Inside) {
         (self.lock.read(), self.unlocked())
     }
 
-    /// For a callback that may overlap all others.
+    /// Only marks the thread, for a callback that may overlap all others.
     pub fn unlocked(&self) -> Inside {
         let depth = DEPTH.replace(DEPTH.get() + 1);
         REPLICAS

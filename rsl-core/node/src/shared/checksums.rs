@@ -1,45 +1,45 @@
 //! A running checksum over decrees: of the committed entries, or of the answers to them [V7-47].
 //!
 //! Members may begin the sum at different decrees, so their sums differ. But between two decrees the sum grows by the same amount at all
-//! members that have executed the same. All keep the sum at the same decrees: the newest ones, and before those at multiples of ever higher
-//! powers of two.
+//! members that have executed the same entries. All members keep the sum at the same decrees: the newest ones, and before those at
+//! multiples of ever higher powers of two.
 
 use std::collections::VecDeque;
 
 use crate::types::Decree;
 
-/// The number of sums that are kept per level. A level holds the decrees that are odd multiples of one power of two.
+/// The number of checksums that are kept per level. A level holds the decrees that are odd multiples of one power of two.
 const SUMS_PER_LEVEL: usize = 32;
-/// The approximate number of sums in a sample, chosen so that the message fits into one Ethernet frame.
+/// The approximate number of checksums in a sample, chosen so that the message fits into one Ethernet frame.
 const SAMPLE_SIZE: usize = 64;
 
-/// The sums after some of the executed decrees.
+/// The values of the running checksum after some of the executed decrees.
 #[derive(Debug, Default)]
 pub(crate) struct Checksums {
-    /// The decree after which the sum was 0.
+    /// The decree after which the running checksum was 0.
     first: Decree,
-    /// The last decree, and the sum after it.
+    /// The last decree, and the running checksum after it.
     last: (Decree, u64),
-    /// By the number of trailing zeroes of the decree, each in ascending order.
+    /// The kept checksums, grouped by the number of trailing zero bits of their decree. Each group is in ascending order.
     levels: Vec<VecDeque<(Decree, u64)>>,
 }
 
 /// What the checksums of two members show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
-    /// Both have executed the same from the first of these decrees to the last.
+    /// The two members agree in all decrees of this range.
     Same(Decree, Decree),
     /// The members differ in at least one decree of this range.
     Different(Decree, Decree),
 }
 
 impl Checksums {
-    /// Begins a new sum, because the state after `decree` was loaded.
+    /// Begins a new running checksum, because the state after `decree` was loaded.
     pub(crate) fn restart(&mut self, decree: Decree) {
         *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
     }
 
-    /// Continues after the last of these sums. The first sum must be 0.
+    /// Continues after the last of these running checksums. The first checksum must be 0.
     pub(crate) fn resume(sums: &[(Decree, u64)]) -> Checksums {
         let mut checksums = Checksums::default();
         checksums.restart(sums.first().map_or(Decree::ZERO, |(decree, _)| *decree));
@@ -47,7 +47,7 @@ impl Checksums {
         checksums
     }
 
-    /// Adds the next decree, with its checksum. Returns the sum.
+    /// Adds the next decree, with its checksum. Returns the new running checksum.
     pub(crate) fn add(&mut self, decree: Decree, checksum: u64) -> u64 {
         if decree.follows(self.last.0) {
             self.keep(decree, self.last.1.wrapping_add(term(decree, checksum)));
@@ -70,7 +70,7 @@ impl Checksums {
         kept.push_back(self.last);
     }
 
-    /// The decree after which the sum was 0.
+    /// The decree after which the running checksum was 0.
     pub(crate) const fn first(&self) -> Decree {
         self.first
     }
@@ -80,12 +80,12 @@ impl Checksums {
         self.last.0
     }
 
-    /// The sums for another member, in ascending order: the first, and of each level the oldest and the newest ones.
+    /// The checksums to send to another member, in ascending order: the first checksum, and the oldest and newest checksums of each level.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
         self.sample_of(SAMPLE_SIZE)
     }
 
-    /// Like [`sample`](Self::sample) with about `size` sums, but at least two of each level.
+    /// Like [`sample`](Self::sample) with about `size` checksums, but at least two of each level.
     pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
         let each = (size / levels().count().max(1)).max(2) - 1;
@@ -105,12 +105,12 @@ impl Checksums {
     }
 }
 
-/// By how much a decree raises the sum. The factor is odd and depends on the decree, so another order gives another sum.
+/// By how much a decree raises the running checksum. The factor is odd and depends on the decree, so another order gives another result.
 pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
     (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1)
 }
 
-/// Compares this replica's sums with the sample of another member. `None` if they have fewer than two decrees in common.
+/// Compares this replica's checksums with the sample of another member. `None` if they have fewer than two decrees in common.
 pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u64)]) -> Option<Comparison> {
     let mut common =
         theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));

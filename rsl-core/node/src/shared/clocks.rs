@@ -15,8 +15,8 @@ pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 /// A right wall clock gains at most this fraction (1/n) on a monotonic clock that runs 10 % slow.
 const MAX_GAIN: u32 = 8;
 
-/// Before a majority of the clocks has agreed, a clock is believed only this far beyond a time that is known to be reached. Keys that
-/// have got the whole error of a fast clock could fill their table for years, and those of a slow one would end early.
+/// Before a majority of the clocks has agreed, a clock is believed only this far beyond a time that is known to be reached. Trusting a fast
+/// clock could keep idempotency keys in their table for years, and trusting a slow clock would expire them early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
 /// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
@@ -88,8 +88,8 @@ impl MajorityClock {
 
 /// Finds the latest clock that may be right.
 ///
-/// Two clocks that differ do not tell whether one is slow or the other is fast. The time on which a majority last agreed does, as far as
-/// the monotonic clock can be trusted.
+/// Two clocks that differ do not tell whether one is slow or the other is fast. The time on which a majority last agreed settles that
+/// question, as far as the monotonic clock can be trusted.
 #[derive(Debug, Default)]
 pub(crate) struct LatestClock {
     agreed: Option<(Offset, Instant)>,
@@ -103,8 +103,8 @@ impl LatestClock {
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
 
-    /// `clocks` has the known clocks, one for each voter. The log has reached the time `of_set`. `None` if a clock is far off, and
-    /// nothing shows which.
+    /// Returns the latest clock that may be right. `clocks` has the known clocks, one for each voter. The log has reached the time
+    /// `of_set`. `None` if a clock is far off, and nothing shows which clock is wrong.
     pub(crate) fn among(
         &mut self,
         mut clocks: Vec<Offset>,

@@ -13,7 +13,7 @@ pub(crate) const SAMPLE_PARTS: usize = 64;
 /// The commands after the first position, up to and including the second.
 pub(crate) type Span = (Position, Position);
 
-/// After all commands of a decree.
+/// The position after all commands of a decree.
 const fn end_of(decree: Decree) -> Position {
     Position { decree, index: u32::MAX }
 }
@@ -23,7 +23,7 @@ pub(crate) const fn span_of((first, last): (Decree, Decree)) -> Span {
     (end_of(first.previous()), end_of(last))
 }
 
-/// A position and a sum, without the padding of a [`Position`].
+/// A position and a running checksum, without the padding of a [`Position`].
 #[derive(Clone, Copy, Debug)]
 struct Entry(Decree, u32, u32);
 
@@ -35,7 +35,7 @@ impl Entry {
 
 #[derive(Debug, Default)]
 pub(crate) struct CommandChecksums {
-    /// In ascending order. The first entry only marks the beginning.
+    /// The checksums, in ascending order. The first entry only marks the beginning.
     entries: VecDeque<Entry>,
     /// The last decree whose commands have all been added.
     reached: Decree,
@@ -75,7 +75,7 @@ impl CommandChecksums {
         Some(self.entries[last].2)
     }
 
-    /// The sums at both ends of a span and at equal steps between them. Empty if a part of the span is not kept.
+    /// The running checksums at both ends of a span and at equal steps between them. Empty if a part of the span is not kept.
     pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
         let (first, end) = (self.count(from), self.count(to));
         let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(SAMPLE_PARTS).max(1));

@@ -1,9 +1,9 @@
 //! Records in the directory the last applied decree and the command that the application has not finished. So an operator can skip that
 //! command, but never an applied one [V7-52].
 //!
-//! A panic or an error is recorded when it happens. But an application may also crash the whole process. So each start sets a flag in the
-//! file while it executes its log. If the next start finds that flag, it records each command before applying it. After the start,
-//! execution touches neither the file nor its lock, unless a command fails.
+//! A panic or an error is recorded when it happens. But an application may also crash the whole process. So a starting replica sets a flag
+//! in the file while it executes its log. If the replica finds that flag when it next starts, it records each command before applying it.
+//! After startup, execution touches neither the file nor its lock, unless a command fails.
 
 use std::fmt;
 use std::io;
@@ -20,13 +20,13 @@ use crate::types::Decree;
 
 #[derive(Default)]
 pub(crate) struct ExecutionRecord {
-    /// The last decree that the application has applied, and the one in the file.
+    /// The last decree that the application has applied, and the last such decree that was written to the file.
     applied: AtomicU64,
     written: AtomicU64,
-    /// This start is still executing its log, which ends with the decree `end_of_start`.
+    /// The starting replica is still executing its log, which ends with the decree `end_of_start`.
     is_starting: AtomicBool,
     end_of_start: AtomicU64,
-    /// The decree at which the application has failed in the last run, or 0.
+    /// The decree at which the application failed before the last restart, or 0.
     failed_at: AtomicU64,
     file: Mutex<NoteFile>,
 }
@@ -36,7 +36,8 @@ struct NoteFile {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
     note: ExecutionNote,
-    /// The last run failed in a command or during its start, so each command is recorded. A named command stays until its decree.
+    /// The replica last failed in a command or during startup, so each command is recorded. If the file already names a command, that entry
+    /// stays until execution reaches its decree.
     is_tracing: bool,
 }
 
@@ -47,7 +48,7 @@ impl fmt::Debug for ExecutionRecord {
 }
 
 impl ExecutionRecord {
-    /// Reads what the last run has left.
+    /// Reads the execution file that the replica wrote before it last stopped.
     pub(crate) fn open(&self, disk: &Arc<dyn Disk>, directory: &Path) {
         let note = read_execution(&**disk, directory).unwrap_or_default();
         if let Some(unfinished) = note.unfinished {
@@ -70,17 +71,17 @@ impl ExecutionRecord {
         self.end_of_start.store(decree.0, SeqCst);
     }
 
-    /// Whether execution may write the file. It must not run on the loop's thread then.
+    /// Whether execution may write the file. Execution must not run on the loop's thread then.
     pub(crate) fn is_watching(&self) -> bool {
         self.is_starting.load(SeqCst)
     }
 
-    /// Whether the application has applied this decree before, in this run or an earlier one.
+    /// Whether the application has applied this decree already, even before a restart.
     pub(crate) fn has_applied(&self, decree: Decree) -> bool {
         decree.0 <= self.applied.load(SeqCst)
     }
 
-    /// Whether the last run has ended with a failure of the application at this decree.
+    /// Whether the replica last stopped because the application failed at this decree.
     pub(crate) fn has_failed_at(&self, decree: Decree) -> bool {
         decree.0 == self.failed_at.load(SeqCst)
     }
@@ -104,7 +105,7 @@ impl ExecutionRecord {
 
     pub(crate) fn note(&self, unfinished: Unfinished) {
         let mut file = self.file.lock();
-        // If this is the command of the last run's failure, the reason of that failure is kept.
+        // If this is the command that failed before the restart, the reason for that failure is kept.
         if self.is_watching() && file.note.unfinished.replace(unfinished) != Some(unfinished) {
             file.note.why.clear();
             self.write(&mut file, false);
@@ -123,7 +124,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Clears the note if the state that a start has loaded, such as a copy, contains the named command. That cannot be skipped then.
+    /// Clears the record of the unfinished command if the state loaded at startup, such as a copy, already contains that command. The
+    /// command can then no longer be skipped.
     pub(crate) fn pass(&self, decree: Decree) {
         let mut file = self.file.lock();
         if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
@@ -141,14 +143,15 @@ impl ExecutionRecord {
         file.directory = None;
     }
 
-    /// Writes the last applied decree, and ends the start unless a part of its log or the command in the note is still to come.
+    /// Writes the last applied decree. Also ends the startup phase, once the initial log and the recorded unfinished command are executed.
     pub(crate) fn write_progress(&self, progress: &Progress) {
         let (mut file, executed) = (self.file.lock(), progress.finished());
         let is_through = !progress.lacks_state() && executed.0 >= self.end_of_start.load(SeqCst);
         let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
         if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
         {
-            // After a traced start the write is durable, so that a power failure cannot bring back a note that calls the command unapplied.
+            // If each command was recorded during startup, this write is durable, so that a power failure cannot bring back a note that
+            // calls the command unapplied.
             let is_durable = std::mem::take(&mut file.is_tracing);
             file.note = ExecutionNote::default();
             self.write(&mut file, is_durable);
@@ -157,7 +160,7 @@ impl ExecutionRecord {
         }
     }
 
-    /// Writes the last progress and closes the file. Gives up after a second if a check of the files hangs with the lock.
+    /// Writes the last progress and closes the file. Gives up after a second if a check of the files hangs while it holds the lock.
     pub(crate) fn close(&self) {
         if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
             self.has_news().then(|| self.write(&mut file, false));
@@ -165,7 +168,7 @@ impl ExecutionRecord {
         }
     }
 
-    /// Ignores errors: only `rsl skip` depends on the file, and is refused without it.
+    /// Writes the file, and ignores errors: only `rsl skip` depends on the file, and is refused without it.
     fn write(&self, file: &mut NoteFile, is_durable: bool) {
         file.note.applied = Decree(self.applied.load(SeqCst));
         self.written.store(file.note.applied.0, SeqCst);

@@ -77,8 +77,8 @@ impl History {
         matches!(compare(|decree| self.after(decree), theirs), Some(Comparison::Different(..)))
     }
 
-    /// Whether the hashes of another member prove that it has this history up to its end. Equal stretches without a request prove nothing,
-    /// unless they are all that there is: two sets that have parted earlier may both have been idle.
+    /// Whether the hashes of another member prove that it has this history up to its end. Matching ranges without a request prove nothing,
+    /// unless they cover the whole history: two sets that diverged earlier may both have been idle.
     pub(crate) fn is_confirmed_by(&self, theirs: &[(Decree, u64)]) -> bool {
         let Some(Comparison::Same(first, last)) = compare(|decree| self.after(decree), theirs) else {
             return false;
@@ -96,7 +96,8 @@ impl History {
         hashes
     }
 
-    /// The hashes for a statement: at the checkpoint, at the last decree, and at that decree rounded down to multiples of 4, 16, 64 etc.
+    /// The hashes that this replica reports to others: at the checkpoint, at the last decree, and at that decree rounded
+    /// down to multiples of 4, 16, 64 etc.
     pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
         let rounded =
             (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
@@ -109,12 +110,13 @@ impl History {
         is_behind.then(|| theirs.iter().filter_map(|(at, _)| Some((*at, self.after(*at)?))).collect())
     }
 
-    /// What a restart needs to continue after one of these checkpoints.
+    /// The hashes that a restarted replica needs to continue from one of these checkpoints.
     pub(crate) fn to_store(&self, checkpoints: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
         self.at(self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints))
     }
 
-    /// The part of a sample since the last change of the members. Earlier releases leave changes out of the hash, so only it compares.
+    /// The part of a sample since the last change of the members. Earlier releases leave changes out of the hash, so only
+    /// this part is comparable.
     pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
         sample.retain(|(decree, _)| *decree >= self.unchanged_from);
         sample
@@ -127,7 +129,8 @@ impl History {
         )
     }
 
-    /// The proof in a request for the entries from this decree on: where the hash begins, and the hash before `from`. 0 means unknown.
+    /// The value that identifies this history in a request for the entries from `from` on. It combines the decree where the hash begins
+    /// with the hash before `from`. 0 means unknown.
     pub(crate) fn proof(&self, from: Decree) -> u64 {
         self.after(from.previous()).map_or(0, |hash| self.sums.first().0 << 32 | hash & u64::from(u32::MAX))
     }

@@ -64,7 +64,7 @@ pub struct NodeState {
     pub set_identity: Mutex<Option<SetId>>,
     /// The client address that each member has announced.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
-    /// The features that the members of the last proposed change announced last.
+    /// The most recently announced features of each member in the last proposed change.
     pub(crate) features: Mutex<std::collections::BTreeMap<crate::types::MemberId, u64>>,
     pub(crate) history: Arc<Mutex<History>>,
     /// The replica has stopped, because it differs from a majority.
@@ -96,7 +96,7 @@ impl NodeState {
         }
     }
 
-    /// Publishes what a start has restored, and the protocol version of that start.
+    /// Publishes the state that was restored at startup, and the protocol version with which the replica starts.
     pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
         let (progress, recovered) = (&self.progress, &started.recovered);
         let is_under_repair =
@@ -115,7 +115,7 @@ impl NodeState {
         *self.configuration.lock() = recovered.state_configuration.clone();
     }
 
-    /// Writes the last progress of this run to its directory. Waits for the disk.
+    /// Writes the replica's final progress to its directory. Waits for the disk.
     pub fn close_notes(&self) {
         self.service.execution_record.close();
     }
@@ -123,7 +123,8 @@ impl NodeState {
     /// Accepts a request for whichever member is primary.
     ///
     /// # Errors
-    /// Like [`RequestQueue::submit`]. Also without a usable state: a copied state might contain the request, but not its answer.
+    /// Like [`RequestQueue::submit`]. Also fails while the replica has no usable state: a copied state might contain the
+    /// request, but not its answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
         if self.progress.has_usable_state() {
             self.request_queue.forward(write)

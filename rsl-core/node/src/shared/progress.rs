@@ -10,7 +10,7 @@ use crate::types::{Decree, Instant, ProtocolVersion};
 /// executed decree and the saving flag.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Never decreases while a replica runs [API-103].
+    /// The last decree whose execution has begun. It never decreases while a replica runs [API-103].
     executed: AtomicU64,
     /// The last decree whose execution is complete.
     finished: AtomicU64,
@@ -121,7 +121,7 @@ impl Progress {
         self.saving.load(Ordering::SeqCst)
     }
 
-    /// Notes that a save begins or ends during which nothing is executed.
+    /// Records the beginning or the end of a save that pauses execution.
     pub fn set_saving(&self, saving: bool) {
         self.saving.store(saving, Ordering::SeqCst);
     }

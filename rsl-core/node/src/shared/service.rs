@@ -18,10 +18,11 @@ use crate::wire::Vote;
 /// The number of newest digests that a member keeps and reports.
 pub(crate) const MAX_DIGESTS: usize = 8;
 
-/// After a digest, a member leaves further ones out for this many times as long as it took, unless they are demanded.
+/// After a digest, a member skips further digests for this multiple of that digest's duration, unless they are demanded.
 pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
 
-/// A digest of at most this duration disturbs no client. The primary takes it too, and a store takes it again when its set becomes idle.
+/// A digest of at most this duration disturbs no client. The primary does not delegate such a digest, and a state on disk repeats it when
+/// its set becomes idle.
 pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
 
 /// What an application says about itself.
@@ -31,12 +32,12 @@ pub struct Traits {
     pub keeps_time: bool,
     /// The application offers a digest of its state.
     pub has_digest: bool,
-    /// 0 for a digest of the service's own. A state helper of the library has another number for each way in which a release has computed
-    /// its digest, and only digests of one scheme are compared [V7-60].
+    /// Identifies how the digest is computed. It is 0 if the service computes its own digest. The library's state helpers have a separate
+    /// number for each method that a release has used. Only digests of one scheme are compared [V7-60].
     pub digest_scheme: u32,
     /// The highest version of the set that the application can run.
     pub version: u32,
-    /// Its commands are not JSON, and equal ones may have their bytes in another order [V7-61].
+    /// The application's commands are not JSON, and equal commands may have their bytes in another order [V7-61].
     pub has_unordered_commands: bool,
 }
 
@@ -80,7 +81,7 @@ pub(crate) struct Applied {
     pub(crate) left_out: Option<Decree>,
     /// The last decree whose digest this member has left to the secondaries, unless it has taken a later one [V7-65].
     pub(crate) delegated: Option<Decree>,
-    /// The same, whatever it has taken since.
+    /// Like `delegated`, but kept when this member takes a later digest.
     pub(crate) last_delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
@@ -89,7 +90,7 @@ pub(crate) struct Applied {
     pub(crate) changed_at: Decree,
     /// The last attempt to take a digest has failed.
     pub(crate) lacks_digest: bool,
-    /// This run has applied a command that asks to be checked for unknown fields.
+    /// Since it started, the replica has applied a command that asks to be checked for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
     /// The decree of the newest checkpoint or copy that has waited for an agreed digest.
@@ -145,7 +146,7 @@ pub struct ServiceState {
     pub(crate) has_news: AtomicBool,
     /// As primary, this member leaves digests to the secondaries [V7-65].
     pub(crate) may_delegate: AtomicBool,
-    /// Enough sound voters run to agree on a digest with this member.
+    /// Enough voters with a sound state are running to agree on a digest with this member.
     pub(crate) can_be_judged: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
     pub(crate) cannot_agree: AtomicBool,
@@ -153,8 +154,8 @@ pub struct ServiceState {
     readable_through: AtomicU64,
     /// As primary, this member saves its checkpoints itself, because the others have none that it can use.
     pub(crate) saves_itself: AtomicBool,
-    /// Why the last checkpoint has failed at this member, in `save` or in its proof. The second is set if it has failed at all other
-    /// members from which a primary could copy it.
+    /// Why the last checkpoint has failed at this member, in `save` or during its verification. `failed_save_of_others` is set if it has
+    /// failed at all other members from which a primary could copy it.
     pub(crate) failed_save: Mutex<Option<String>>,
     pub(crate) failed_save_of_others: Mutex<Option<String>>,
     /// A member is known to run release 1.1.0 or an earlier one.
@@ -168,8 +169,8 @@ impl ServiceState {
         self.traits.get().is_some()
     }
 
-    /// The program has asked the replica to end. A `Replicated` then gives up its backlog, a save and a load, because the next start needs
-    /// none of them. An application with callbacks finishes its work, as in legacy [PROTO-170].
+    /// Records that the program has asked the replica to end. A `Replicated` then gives up its backlog, a save and a load, because the next
+    /// start needs none of them. An application with callbacks finishes its work, as in legacy [PROTO-170].
     pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::SeqCst);
     }
@@ -205,7 +206,7 @@ impl ServiceState {
         self.applied.lock().agreement.verdict()
     }
 
-    /// The version of the set, while builds of that version must be able to return to this directory [V7-63].
+    /// The version of the set, as long as this directory must allow a rollback to builds of that version [V7-63].
     pub(crate) fn way_back(&self) -> Option<u32> {
         let (own, applied) = (self.traits.get()?.version, self.applied.lock());
         (own > applied.rules.version || applied.agreement.is_disputed()).then_some(applied.rules.version)
@@ -222,7 +223,7 @@ impl ServiceState {
 
     /// Whether the commands of this decree need no check for unknown fields [V7-53].
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
-        // Without a digest, nothing would show the effect of a field that a restart drops after all.
+        // Without a digest, a failed decree is checked again after a restart, because nothing would reveal the effect of a dropped field.
         let stays_failed = || {
             self.execution_record.has_failed_at(decree)
                 && !self.traits.get().is_some_and(|traits| traits.has_digest)
@@ -231,7 +232,7 @@ impl ServiceState {
     }
 
     /// Whether the checkpoint of this decree may be published. If not, the member asks for a later digest. That digest exposes a state that
-    /// only this build produces, and lets every start check what it has loaded [V7-58].
+    /// only this build produces, and lets every restarted member check what it has loaded [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
         let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.verdict().is_none();
@@ -243,14 +244,15 @@ impl ServiceState {
         may
     }
 
-    /// Whether another member may copy the live state, or the set may rest on it alone. After a delegated digest, the state first has to
-    /// match a later one, which this call asks for. Otherwise a wrong leader and its copy could outvote a sound member [V7-65].
+    /// Whether another member may copy the live state, or the set may rely on that state alone. After a delegated digest, the state first
+    /// has to match a later digest, which this call asks for. Otherwise a wrong leader and its copy could outvote a sound member [V7-65].
     pub(crate) fn may_give_state(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
     }
 
-    /// The failure of the application that keeps the leader from getting a checkpoint, if any. `is_alone`: it is the only voter.
+    /// The failure of the application that keeps the leader from getting a checkpoint, if any. `is_alone` means that the
+    /// leader is the only voter.
     pub fn failed_save(&self, is_alone: bool) -> Option<String> {
         let saves_here = is_alone || self.saves_itself.load(Ordering::Relaxed);
         if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
@@ -289,7 +291,8 @@ impl ServiceState {
         }
     }
 
-    /// Reads what a committed vote says about earlier decrees, before execution reaches those. Returns whether it has a new skip [V7-52].
+    /// Reads what a committed vote says about earlier decrees, before execution reaches those decrees. Returns whether the vote has a new
+    /// order to skip a command [V7-52].
     pub(crate) fn read_ahead(&self, vote: &Vote) -> bool {
         if !self.is_on() {
             return false;

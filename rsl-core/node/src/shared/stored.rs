@@ -16,7 +16,7 @@ pub struct Stored {
     skips_through: AtomicU64,
     /// The last decree that the application was given.
     given: AtomicU64,
-    /// The application is executing that decree, or has panicked in it.
+    /// The application is executing the decree `given`, or has panicked in it.
     is_midway: AtomicBool,
     /// The highest ballot that the replica has promised, for the receivers of its state. `None` while it may have lost a higher one.
     pub(crate) promised: Mutex<Option<Ballot>>,

@@ -1,4 +1,4 @@
-//! Opens the data directory of a start, with its journal.
+//! Opens the data directory and its journal when a replica starts.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use rsl_core_storage::{
     give_up_damaged_journal,
 };
 
-/// Fails a restart in place if the directory of the last run is gone, instead of beginning a new directory there [HARD-399].
+/// Fails a restart in place if the replica's directory is gone, instead of beginning a new directory there [HARD-399].
 pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
     let path = start.data_directory()?;
     if start.is_restart && Listing::read(&**start.disk, &path).unwrap_or_default().history().next().is_none()
@@ -22,8 +22,8 @@ pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> 
     Ok(())
 }
 
-/// Deletes old checkpoints if the disk is too full for the small files and the journal of a start, unless the directory may be that of
-/// another member.
+/// Deletes old checkpoints if the disk is too full for the small files and the journal that a starting replica writes, unless the directory
+/// may be that of another member.
 pub(super) fn make_room(start: &Start<'_>) {
     let is_own = |path: &PathBuf| match IdentityAtStart::read(&**start.disk, path) {
         IdentityAtStart::Kept(identity) => identity.member == start.node.id,
@@ -41,7 +41,7 @@ pub(super) fn make_room(start: &Start<'_>) {
     }
 }
 
-/// Opens the journal, if the start names one.
+/// Opens the journal, if one is configured.
 pub(super) fn open_journal<J>(
     start: &Start<'_>,
     open: impl FnOnce(&Path) -> Result<J, LockError>,
@@ -62,7 +62,8 @@ pub(super) fn open_journal<J>(
         .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: source(error) })
 }
 
-/// Opens the data directory, and completes its log with the journal's records of earlier runs. The journal then forgets those runs.
+/// Opens the data directory, and completes its log with the records that the journal holds from before this start. The
+/// journal then forgets those records.
 pub(super) fn open(
     start: &Start<'_>,
     journal: Option<&impl StartJournal>,
@@ -75,8 +76,8 @@ pub(super) fn open(
     Ok(directory)
 }
 
-/// Opens the data directory with the records of its journal. If the journal is damaged and the start allows repairs, the replica learns
-/// those records from the other members instead.
+/// Opens the data directory with the records of its journal. If the journal is damaged and repairs are allowed, the replica learns those
+/// records from the other members instead.
 fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
     let (disk, id) = (start.disk, start.node.id);
     let (working, add_member_id) = (start.working_dir, start.add_member_id);
@@ -95,7 +96,7 @@ fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Resul
     open()
 }
 
-/// Notes in the directory that the journal makes the records of this run durable. Returns the name of the run.
+/// Records in the directory that the journal makes the log durable from this start on. Returns the key of the new records in the journal.
 pub(super) fn note_journal(
     journal: &impl StartJournal,
     directory: &Directory,

@@ -1,4 +1,4 @@
-//! The start of a replica: from its directory to everything that a node needs [XFER-44].
+//! Starts a replica: reads from its directory everything that a node needs [XFER-44].
 
 mod directory;
 mod errors;
@@ -22,7 +22,7 @@ use rsl_core_storage::{
     read_repairs, restore_or_learn, restore_or_repair,
 };
 
-/// The calls that a start makes to the application.
+/// The calls that a starting replica makes to the application.
 pub trait StartTarget: RestoreTarget {
     /// Reports the history that the directory belongs to, before any other call.
     fn identified(&mut self, directory: Provenance);
@@ -30,30 +30,31 @@ pub trait StartTarget: RestoreTarget {
     /// Passes the open directory, and the repairs that operators have ordered for it.
     fn opened(&mut self, directory: &Directory, repairs: Repairs);
 
-    /// How the start resumes from the position of the state on disk. `None` for a state in memory.
+    /// How the replica resumes from the position of the state on disk. `None` for a state in memory.
     fn resume(&self) -> Option<Resume>;
 
-    /// The version of the set, if builds of that version must be able to return to the directory.
+    /// The version of the set, if the directory must allow a rollback to builds of that version.
     fn way_back(&self) -> Option<u32> {
         None
     }
 
-    /// Called when the application has refused a checkpoint. Returns whether it can start without a state, and copy another member's.
+    /// Called when the application has refused a checkpoint. Returns whether the replica can start without a state, and copy
+    /// another member's.
     fn does_without_state(&mut self, why: String) -> bool;
 
     /// Why the application has failed, if it has.
     fn failure(&self) -> Option<String>;
 }
 
-/// An open journal, as a start uses it. Other replicas may use it at the same time.
+/// An open journal, as a starting replica uses it. Other replicas may use it at the same time.
 pub trait StartJournal {
     /// Calls `read` with the journal's records of earlier processes.
     fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T;
 
-    /// Records durably that a run needs none of its journal records, because its logs are synced.
+    /// Records durably that the journal records with this key are no longer needed, because their logs are synced.
     fn end_run(&self, key: JournalKey);
 
-    /// The mark for the data directory of a new run.
+    /// The marker that tells a data directory that this journal holds its new records under `key`.
     ///
     /// # Errors
     /// When the path from the directory to the journal cannot be found.
@@ -64,7 +65,7 @@ pub trait StartJournal {
 pub type OtherRestore<'a> =
     &'a dyn Fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
 
-/// The arguments of a start.
+/// The arguments for starting a replica.
 pub struct Start<'a> {
     /// The disk with the data directory.
     pub disk: &'a Arc<dyn Disk>,
@@ -103,7 +104,7 @@ pub struct Started<J> {
     pub files: Arc<Files>,
     /// The log, ready to append.
     pub log: LogWriter,
-    /// The journal, and the key of this run in it. The directory has recorded both.
+    /// The journal, and the key of this replica's new records in it. The directory has recorded both.
     pub journal: Option<(Arc<J>, JournalKey)>,
     /// The contents of the identity file.
     pub identity: Option<DirectoryRecord>,
@@ -117,7 +118,7 @@ pub struct Started<J> {
     pub is_vouched: bool,
     /// The contents of the repairs file.
     pub repairs: Repairs,
-    /// How the start resumes from a state on disk, which was checked against the log. `None` for a state in memory.
+    /// How the replica resumes from a state on disk, which was checked against the log. `None` for a state in memory.
     pub resume: Option<Resume>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
     pub saving_refused: bool,
@@ -233,7 +234,7 @@ impl Start<'_> {
             None if self.repair_damage => restore_or_repair(directory, &settings, target),
             None => restore_or_learn(directory, &settings, target),
         };
-        // A failure of the application is the cause of whatever the restart reports.
+        // If the application has failed, that failure is the cause of any error from the restore.
         match target.failure() {
             Some(why) => Err(StartError::Application(why)),
             None => match restored {
@@ -252,7 +253,8 @@ impl Start<'_> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
         let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
-        // There may be a source after all: a directory in doubt may not know the current members, and removed members offer their state.
+        // There may be a source after all: a member whose log may be incomplete may not know the current members, and
+        // removed members offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
         if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);

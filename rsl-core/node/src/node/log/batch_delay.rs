@@ -22,9 +22,9 @@ use crate::engine::{Command, Role};
 use crate::shared::{RequestQueue, Taken};
 use crate::types::Instant;
 
-/// If the engine reports no result of a vote for four times the duration of the last one, within these limits, the
-/// engine gets the waiting requests anyway: it has its own queue. A secondary waits only for the lower limit, because only its engine
-/// can tell a caller in time that no primary has taken a request.
+/// The lower and upper limits of the wait for a vote's result, which otherwise lasts four times as long as the previous vote. After that
+/// wait the engine gets the waiting requests anyway, because it has its own queue. A secondary waits only for the lower limit, because only
+/// its engine can tell a caller in time that no primary has taken a request.
 const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// The longest wait for returning clients, however slow the last vote was.
@@ -33,10 +33,11 @@ const LONGEST_WAIT: Duration = Duration::from_millis(50);
 /// The maximum number of consecutive votes after which the wait is skipped.
 const MAX_SKIPPED_WAITS: u32 = 1024;
 
-/// A vote of this many bytes spends most of its time on them. A larger batch would save little, and leave disk or processors idle.
+/// From this size on, the duration of a vote depends mostly on its size. A larger batch would save little, and leave disk or
+/// processors idle.
 const FULL_VOTE_BYTES: usize = 512 * 1024;
 
-/// The state for the loop of one replica.
+/// The batching state of one replica.
 #[derive(Debug)]
 pub(crate) struct BatchDelay {
     phase: Phase,
@@ -49,7 +50,7 @@ pub(crate) struct BatchDelay {
     full: usize,
     /// The duration of the last vote.
     vote: Duration,
-    /// The number of further votes after which the wait is skipped.
+    /// For how many more votes the wait for returning clients is skipped.
     rest: u32,
     /// The value of `rest` after the next wait that fails.
     next_rest: u32,
@@ -64,7 +65,7 @@ pub(crate) struct BatchDelay {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No request waits. The first one is sent at once.
+    /// No request is waiting. The next request is sent at once.
     Idle,
     /// Requests wait and are sent at once.
     Due,
@@ -140,7 +141,8 @@ impl BatchDelay {
         taken
     }
 
-    /// Whether the waiting requests go to the engine during the current vote. If not, has the request that changes that wake the loop.
+    /// Whether the waiting requests go to the engine during the current vote. If they do not, arranges that the loop is woken when enough
+    /// requests have arrived.
     fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
         self.leaves_at = None;
         let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
@@ -150,7 +152,7 @@ impl BatchDelay {
         if waiting > 0 && now >= next_at {
             return true;
         }
-        // Timers count whole milliseconds, so arriving requests wake the loop more exactly. Only some of them need to.
+        // Timers count whole milliseconds, so arriving requests wake the loop more exactly. Not every request has to wake it.
         if request_queue.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
@@ -183,7 +185,7 @@ impl BatchDelay {
         self.overlaps > 0
     }
 
-    /// The log has written a batch in this time.
+    /// Records how long the log took to write a batch.
     pub(crate) fn written(&mut self, took: Duration) {
         self.pace.written(took);
     }

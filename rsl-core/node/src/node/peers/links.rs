@@ -1,6 +1,7 @@
-//! Checks that the connections to the peers deliver. A successful TCP write does not prove that: a proxy may have lost its other side.
+//! Checks that the connections to the peers deliver messages. A successful TCP write does not prove that: a proxy may have
+//! lost its other side.
 //!
-//! Only an answer on the same connection proves it. After an unanswered question the replica sends a status query, which every member
+//! Only an answer on the same connection proves delivery. After an unanswered question the replica sends a status query, which every member
 //! answers at once. If that query gets no answer either and no bytes move, the replica replaces the connection. Whenever a connection has
 //! ended, the engine resends its unanswered messages.
 
@@ -64,11 +65,11 @@ impl Link {
 #[derive(Debug)]
 pub(crate) struct Links {
     links: BTreeMap<MemberId, Link>,
-    /// How long a question may go unanswered, and then how long the probe may.
+    /// How long the replica waits for an answer before it sends a probe, and then for the answer to the probe.
     patience: Duration,
     /// No link has a deadline before this time.
     due_at: Option<Instant>,
-    /// The peers with which a long message has advanced since the last turn.
+    /// The peers to or from which part of a long message was transferred since the last turn.
     moving: Vec<MemberId>,
 }
 
@@ -194,7 +195,7 @@ impl Links {
         self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
     }
 
-    /// The incarnation of the process that answers at the address of this member, if it knows summaries.
+    /// The incarnation of the process that answers at the address of this member, if its release supports `Summary` messages.
     pub(crate) fn summarized_process(&self, member: MemberId) -> Option<u64> {
         let announcement = self.links.get(&member)?.announcement?;
         announcement.voting_status.map(|_| announcement.incarnation)
@@ -205,7 +206,7 @@ impl Links {
         Some(self.links.get(&member)?.announcement?.incarnation)
     }
 
-    /// Whether the process that has answered last at the address of this member knows no summaries.
+    /// Whether the process that last answered at this member's address runs a release without `Summary` messages.
     pub(crate) fn is_earlier_release(&self, member: MemberId) -> bool {
         self.process(member).is_some() && self.summarized_process(member).is_none()
     }
@@ -224,7 +225,8 @@ impl Links {
         link.filter(|_| peer.unsent == 0).map(|link| link.receipt_at = now + RECEIPT_INTERVAL).is_some()
     }
 
-    /// Schedules the resend after a connection has ended. The backoff spares a peer that closes every connection the same long message.
+    /// Schedules the resend after a connection has ended. The backoff avoids sending the same long message over and over to a peer that
+    /// closes every connection.
     pub(crate) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
         (link.silence, link.answered_at) = (None, None);

@@ -22,7 +22,7 @@ pub(crate) struct Peers<'a> {
 }
 
 impl Peers<'_> {
-    /// Whether a member has this feature. `None` if it was never heard.
+    /// Whether a member has this feature. `None` if this replica has never heard from the member.
     pub(crate) fn has_feature(self, member: MemberId, feature: u64) -> Option<bool> {
         Some(self.identity.features_of(member)? & feature != 0)
     }

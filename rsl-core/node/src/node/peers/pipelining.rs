@@ -28,8 +28,8 @@ impl PipeliningSwitch {
         }
     }
 
-    /// Whether a primary may begin in this turn: the operator wants that, and all other members are connected and know version 7.
-    /// A new set does not wait for its last founder. `None` if there is nothing to decide.
+    /// Whether a primary may begin pipelining in this turn. It may if the operator wants pipelining, and all other members are connected
+    /// and know version 7. A new set does not wait for its last founder. `None` if there is nothing to decide.
     ///
     /// The decision is made in every role, because a replica proposes its first vote in the turn in which it becomes primary.
     pub(crate) fn may_begin(
@@ -39,7 +39,7 @@ impl PipeliningSwitch {
         identity: &IdentityState,
         environment: &dyn Environment,
     ) -> Option<bool> {
-        // Each configuration begins without pipelining, so a set that was founded with it has to resume it.
+        // Each configuration begins without pipelining, so a set that was founded with pipelining has to turn it on again.
         self.is_wanted |= identity.resumes_pipelining() && self.is_wanted_by_founders;
         if core.is_pipelining() || !(self.is_wanted || self.is_wanted_by_founders) {
             return None;

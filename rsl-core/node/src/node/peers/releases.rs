@@ -12,7 +12,7 @@ use crate::node::right_to_vote::IdentityState;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
 
-/// How long after the first election the set counts as being founded. Version 7 begins a few votes after it.
+/// How long after the first election the set counts as being founded. Version 7 begins a few votes after that election.
 const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 /// A feature that a set can use from its founding, and that the legacy library lacks.
@@ -62,7 +62,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Whether this run has witnessed the founding of its set, and whether that is over.
+/// Whether the replica has witnessed the founding of its set since it started, and whether the founding is over.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Founding {
     #[default]
@@ -72,7 +72,7 @@ pub(crate) enum Founding {
 }
 
 impl Founding {
-    /// Warns once if the set is founded without a member that would be stranded if it ran the legacy library.
+    /// Warns once if the set is founded without a member that could not follow the set if it ran the legacy library.
     pub(crate) fn watch(&mut self, cx: &Context, identity: &IdentityState, turn: Turn<'_>) {
         let now = turn.now;
         match *self {
@@ -81,7 +81,7 @@ impl Founding {
                 *self = Founding::Until(now + FOUNDING_PERIOD);
             }
             Founding::Until(_) if !turn.is_periodic => {}
-            // A member that is added is no founder.
+            // A member that is added later is not a founder.
             Founding::Until(end) if now >= end || cx.core.status().configuration > 1 => {
                 *self = Founding::Over
             }
@@ -102,7 +102,7 @@ impl Founding {
         }
     }
 
-    /// Reports each member whose own messages show that it is stranded.
+    /// Reports each member whose own messages show that its library lacks a feature that the set uses.
     pub(crate) fn report_stranded(cx: &mut Context, identity: &IdentityState, now: Instant) {
         let hindered = |(member, features): (MemberId, Option<u64>)| {
             Some((member, Founding::obstacles_for(cx, features?)?))
@@ -112,7 +112,7 @@ impl Founding {
         }
     }
 
-    /// What hinders a member with these features, as the end of a sentence about it.
+    /// Describes why a member with these features cannot follow the set. The text completes a sentence whose subject is that member.
     fn obstacles_for(cx: &Context, features: u64) -> Option<String> {
         let members = cx.state.configuration.lock().members.clone();
         let all = Obstacle::all_in(&members, cx.core.is_pipelining(), cx.state.stored.is_on());

@@ -11,7 +11,7 @@ use crate::types::{Ballot, Decree, MemberId, Node, ProtocolVersion};
 use crate::wire::{Announcement, Header, Join, LogRange, Message};
 
 /// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, the removed members
-/// may be the only ones with a state. They keep inviting the new members until those have committed an entry.
+/// may be the only ones with a state. They keep inviting the new members until the new members have committed an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Inviters(VecDeque<SocketAddrV4>);
 

@@ -1,4 +1,4 @@
-//! How far the execution trails the chosen decrees, in time.
+//! Measures for how long committed decrees wait to be executed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl Lag {
         Lag { limits, ..Lag::default() }
     }
 
-    /// Notes the progress after a turn. `follows`: the replica was primary or secondary before it.
+    /// Notes the progress after a turn. `follows` means that the replica was primary or secondary before that turn.
     pub(crate) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
         if !follows {
             self.learned = passed;

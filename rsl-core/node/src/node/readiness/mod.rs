@@ -22,7 +22,8 @@ pub(crate) struct Trouble {
     pub(crate) has_lost_files: bool,
     /// A reason for not being ready that already has its own message in the diagnostic log.
     pub(crate) reported: Option<String>,
-    /// Reasons for not being ready. The first takes precedence over the engine's reasons, and the second applies only without them.
+    /// Reasons for not being ready. The first takes precedence over the engine's reasons, and the second applies only if the
+    /// engine has none.
     pub(crate) awaited_identity: Option<String>,
     pub(crate) awaited_confirmation: Option<String>,
 }
@@ -46,7 +47,8 @@ pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: 
     })
 }
 
-/// The refusal by a member that the engine waits for. The engine takes that member for silent, and would advise to start it or to vouch.
+/// Describes how a member that the engine waits for has refused this replica. The engine considers that member silent, and would advise the
+/// operator to start it or to vouch.
 fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
     let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })
     | Unready::NoMajority { silent }) = why

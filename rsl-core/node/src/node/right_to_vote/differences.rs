@@ -17,7 +17,7 @@ const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
 const CHOOSE_STATE: &str =
     "To give all members the state of the one that is right, run `rsl choose-state MEMBER ID` with its id";
 
-/// The first and the last of some decrees.
+/// A range of decrees, given by its first and its last decree.
 pub(crate) type Decrees = (Decree, Decree);
 
 /// What is known of one process of another member.
@@ -26,7 +26,8 @@ struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
-    /// The decrees in which the process agrees with this replica, and those in which it differs (narrowing only), with when that was found.
+    /// The decrees in which the process agrees with this replica. `different` has the decrees in which it differs, a range that only
+    /// shrinks, and the time when the difference was found.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
 }
@@ -38,20 +39,20 @@ pub(crate) enum Difference {
     Theirs(MemberId, Decrees),
     /// No majority is known to agree or to disagree with this replica.
     Undecided(MemberId, Decrees),
-    /// A majority agrees on something other than this replica has.
+    /// A majority agrees on a value that differs from this replica's.
     Own(Decrees),
     /// The state contradicts a digest in the log. A build that changes the digest on purpose needs `next_version`.
     Verdict { verdict: Verdict, next_version: u32 },
 }
 
-/// A difference as the operator is told of it.
+/// A difference, as it is reported to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) subject: Subject,
     pub(crate) difference: Difference,
     /// The first command that was answered differently, if that is known.
     pub(crate) first: Option<CommandPosition>,
-    /// Whether a member that differs from a majority in this subject stops.
+    /// Whether a member stops when it differs from a majority in this subject.
     pub(crate) stops: bool,
 }
 
@@ -134,7 +135,7 @@ pub(crate) struct Differences {
 }
 
 impl Differences {
-    /// Makes room for a caller that need not be one of the `members`, because this replica may have missed a change.
+    /// Makes room in `peers` for a sender. The sender need not be among the `members`, because this replica may have missed a change.
     pub(crate) fn make_room(&mut self, caller: MemberId, members: &MemberSet, limits: &Limits) {
         let worth = |peer: &Peer| (peer.different.is_some(), peer.heard_at);
         limits.make_room(&mut self.peers, caller, |other| members.contains(other), worth);
@@ -153,7 +154,7 @@ impl Differences {
         sample: Vec<(Decree, u64)>,
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
-        // A member without checksums has stopped for a difference, and reports that itself.
+        // A member that sends no checksums has stopped because it differs from the others, and reports that itself.
         if sample.is_empty() {
             return;
         }
@@ -188,7 +189,7 @@ impl Differences {
             .unwrap_or_default()
     }
 
-    /// Compares this replica's sums with the last samples of the others. It may have executed more since those samples arrived.
+    /// Compares this replica's checksums with the other members' last samples. This replica may have executed more since those arrived.
     pub(crate) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
         for peer in self.peers.values_mut() {
             // A sample that begins inside the known range of a difference may miss its first decree.

@@ -3,7 +3,8 @@
 //! A directory cannot tell that it is outdated: that its member has since voted from another directory, or that it is an old copy. The
 //! other members can. Each directory takes a higher generation when it gets the right to vote, and reports how far its log reaches. The
 //! others refuse a member that returns with a lower generation or with less in its log, and tell it why. It then catches up before it
-//! votes. A machine that is put back together with its memory does not start again, so its messages are compared with its reports too.
+//! votes. If a machine is restored from a snapshot that includes its memory, the replica does not restart. So a member's messages are also
+//! compared with its earlier reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ pub(crate) struct Held {
     pub(crate) ballot: u64,
 }
 
-/// What a member's directory must have at least.
+/// The minimum generation and log position that a member's directory must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Demand {
     generation: u64,
@@ -49,15 +50,15 @@ pub(crate) struct Generations {
     /// This directory's generation, and the highest one that another member remembers of this member.
     own: u64,
     remembered: Option<u64>,
-    /// The highest demand that has shown this directory to be old.
+    /// The highest generation and log position that another member has expected, and that this directory did not have.
     unmet: Option<Demand>,
-    /// How far the directory knew its log to reach at the start. Everything once it has lost or regained the right to vote.
+    /// How far the log was known to reach at startup. `Reach::ALL` once the member has lost or regained the right to vote.
     began_with: Reach,
     is_in_doubt: bool,
     /// The other members of the configuration, and what is known of them.
     peers: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Known>,
-    /// For each member, the directory that has had its remembered generation in this run.
+    /// For each member, the directory that has reported the remembered generation since this replica started.
     directories: BTreeMap<MemberId, DirectoryId>,
     /// What still has to be written to the identity file: a new generation, or only the progress of a member.
     has_new_generation: bool,
@@ -71,7 +72,7 @@ impl Generations {
             let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
             (stored.member, Known { demand, incarnation: stored.incarnation })
         };
-        // What the directory knows to be missing is no sign that it is old.
+        // A loss that the member already knows of does not show that its directory is outdated.
         let (reach, missing) = (core.reach(), core.has_held());
         Generations {
             own: record.generation,
@@ -103,7 +104,8 @@ impl Generations {
         }
     }
 
-    /// For the announcement. A directory in doubt will have made up for everything when the others next count it.
+    /// How far the log reached at startup, for the announcement. A member whose log may be incomplete announces `Reach::ALL`, because it
+    /// will have caught up before the others count it again.
     pub(crate) const fn began_with(&self) -> Reach {
         if self.is_in_doubt { Reach::ALL } else { self.began_with }
     }
@@ -145,8 +147,8 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// What the caller's directory must have at least. A second directory of the same member needs the next generation, unless the first
-    /// has generation 0: that is a founder, which may only have lost its identity file.
+    /// The minimum generation and log position for the caller's directory. A second directory of the same member needs the next generation,
+    /// unless the first has generation 0: that is a founder, which may only have lost its identity file.
     fn demand(&self, caller: &Caller) -> Option<Demand> {
         let Demand { generation, held } = self.members.get(&caller.member)?.demand;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
@@ -161,15 +163,15 @@ impl Generations {
     /// Whether the caller has started with a lower generation, or with less in its log, than is remembered of its member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(VotingStatus::Sound { generation, began_with }) = caller.voting_status else { return false };
-        // Of an earlier release only the length of the log is known.
+        // For a member of an earlier release, only the length of its log is known.
         let by_length = Reach { committed: began_with, newest: began_with, ballot: 0 };
         let reach = caller.supplement.map_or(by_length, |supplement| supplement.began_with);
         !self.has_reported(caller)
             && self.demand(caller).is_some_and(|demand| !demand.is_met_by(generation, reach))
     }
 
-    /// Whether this message shows less in the caller's log than the same process has reported. The message may merely be late, so only
-    /// the caller can tell whether it is old. Either way, the message must not count.
+    /// Whether this message shows less in the caller's log than the same process has reported. The message may merely be late, so only the
+    /// caller can tell whether its directory is outdated. Either way, the message must not count.
     pub(crate) fn has_shrunk(&self, caller: &Caller, message: &Message) -> bool {
         let (decree, linked_ballot) = match (message, message.kind()) {
             (Message::Vote(vote), _) => (vote.decree(), vote.is_linked().then(|| vote.ballot().id)),
@@ -190,7 +192,7 @@ impl Generations {
         self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
     }
 
-    /// Adds what is remembered of the caller's member to a reminder. Returns whether there is something.
+    /// Adds the generation and log position that are remembered of the caller's member to `reminder`. Returns false if there are none.
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Demand { generation, held }) = self.demand(caller) else { return false };
         (reminder.generation, reminder.ballot) = (generation, Some(held.ballot));
@@ -335,7 +337,7 @@ mod tests {
         }
     }
 
-    /// A late message looks the same to the witness, and must not put its sender in doubt [V7-46].
+    /// A late message looks like a shrunken log to its receiver, but must not cost its sender the right to vote [V7-46].
     #[test]
     fn a_process_whose_log_has_shrunk_is_old() {
         let (mut witness, caller) = (generations(false), process(1, 1, 5));

@@ -1,4 +1,4 @@
-//! Maintains the identity file of a running replica, and the statement that the replica sends about itself [V7-25].
+//! Maintains the identity file of a running replica, and the statement of its configuration and history that it sends to others [V7-25].
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -21,13 +21,14 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a write that has failed.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// For so many election delays after its start, a directory without a set waits for its list before it follows another inviter.
+/// For this many election delays after startup, a replica without a set waits for its listed members before it accepts an
+/// invitation from any other replica.
 const LIST_DELAYS: u32 = 5;
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
 struct Write {
-    /// The claim that the agreement on the set's identity needs to be durable.
+    /// The claim about the set's identity that this write makes durable, so that the agreement on that identity can continue.
     claim: Option<SetClaim>,
 }
 
@@ -48,14 +49,14 @@ pub(crate) struct IdentityState {
     saving: Option<Decree>,
     /// With a provisional identity: the checkpoint for which a write of the file was ordered last [V7-48].
     bound_to: Option<Decree>,
-    /// The hashes that the source of a checkpoint has stated.
+    /// The history hashes that the source of a checkpoint has reported.
     pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
     /// The file has to be written before the next message or record.
     pub(crate) is_urgent: bool,
     /// The setting `found_with_pipelining`.
     founds_with_pipelining: bool,
-    /// Until then the listed members get time to name their set.
+    /// Until this time, the replica waits for the listed members to report the identity of their set.
     pub(crate) asks_list_until: Instant,
     /// The earliest time to write the progress of the other members, and the earliest time to retry a failed write.
     progress_at: Instant,
@@ -124,14 +125,14 @@ impl IdentityState {
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
-    /// Whether the replica has a list for this configuration that the directory has not voted with. It then takes no part in that
-    /// configuration, and uses the list only to find a later one [V7-54].
+    /// Whether the replica was given other members for this configuration than the directory has voted with. The replica then does not
+    /// participate in that configuration, and uses the given list only to find a later configuration [V7-54].
     pub(crate) fn has_other_list_for(&self, configuration: u32) -> bool {
         self.files.has_other_list && configuration <= 1
     }
 
-    /// The reason for the operator why this directory waits for its list [V7-54], or has not adopted the identity that it has
-    /// heard [V7-45].
+    /// Explains to the operator why the replica waits: its list of members is not the recorded list [V7-54], or it has not yet adopted the
+    /// set identity that another member has reported [V7-45].
     pub(crate) fn awaited(&self, core: &Engine) -> Option<String> {
         if self.has_other_list_for(core.reached().1) {
             return Some(
@@ -151,7 +152,7 @@ impl IdentityState {
         })
     }
 
-    /// Adopts the identity that the directory has heard without waiting for a majority, because an operator has vouched.
+    /// Adopts the set identity that another member has reported, without waiting for a majority, because an operator has vouched.
     pub(crate) fn vouch(&mut self, now: Instant, core: &Engine, actions: &mut Vec<Action>) {
         self.machine.doubts().into_iter().for_each(|(_, set)| self.adopt(now, set, core, actions));
         self.record.past.has_lost_identity = false;
@@ -176,8 +177,8 @@ impl IdentityState {
         self.record.is_provisional
     }
 
-    /// Whether the directory gives up its provisional identity for this one. The members choose another identity when they are swapped
-    /// a second time, unless enough of them still have the first. A set that was restored from copies of legacy directories has a
+    /// Whether the directory gives up its provisional identity for `set`. The members choose another identity when they are swapped a
+    /// second time, unless enough of them still have the first identity. A set that was restored from copies of legacy directories has a
     /// provisional identity too, so only a proof of the same history counts [V7-48].
     pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder, committed: Decree) -> bool {
         let agrees = |stated: Statement| {
@@ -193,7 +194,7 @@ impl IdentityState {
             && self.machine.is_outvoted_by(set)
     }
 
-    /// The directory forgets its set, and joins this one.
+    /// Makes the directory forget its former set, and join `set`.
     pub(crate) fn leave_for(&mut self, now: Instant, set: SetId, core: &Engine, actions: &mut Vec<Action>) {
         let is_provisional = self.record.is_provisional;
         self.record = self.record.identity.into();
@@ -204,7 +205,7 @@ impl IdentityState {
         self.adopt(now, set, core, actions);
     }
 
-    /// The features that a member announced last, in this run or an earlier one. A silent member keeps them [V7-56].
+    /// The features that a member announced last, even before this replica restarted. A silent member keeps them [V7-56].
     pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);
@@ -227,8 +228,8 @@ impl IdentityState {
         self.record.past.resumes_pipelining
     }
 
-    /// Records the founders that this directory has met, or that others have, until it has voted. A founder that has run may have
-    /// made a history while this one was cut off, and a wiped one has to be told so [V7-54].
+    /// Until this member has voted, records the founders that it or other members have met. A founder that has run may have committed
+    /// entries while this member was cut off, and a founder whose directory was wiped must be told that it has run [V7-54].
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
             let (heard, stated) = self.machine.founders_met();
@@ -243,13 +244,13 @@ impl IdentityState {
         }
     }
 
-    /// The recorded founders, unless they are those of another list.
+    /// The founders that are recorded as met, or 0 if they were recorded for another list of members.
     fn founders_met(&self) -> u64 {
         let (list, met) = self.record.met;
         if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
     }
 
-    /// Whether a directory in doubt may found a set, judged by its own past and by the statements of the listed members [V7-54].
+    /// Whether a member whose log may be incomplete may found a set, judged by its own past and by the listed members' reports [V7-54].
     pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
@@ -266,7 +267,7 @@ impl IdentityState {
             Founding::ListsDiffer => stated,
             _ if self.has_other_list_for(self.configuration.number) => Founding::ListsDiffer,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            // Another founder may have begun without seeing that history. If the log has entries, all members must answer anyway.
+            // Another founder may have begun without seeing the existing history. If the log has entries, all members must answer anyway.
             Founding::Open | Founding::From(_)
                 if (past.has_met_history || misses_founder) && core.reached().0.ballot == Ballot::EMPTY =>
             {
@@ -391,7 +392,7 @@ impl IdentityState {
         self.follow(core, true, actions);
     }
 
-    /// The subject and the decrees of the difference for which the replica has stopped, in this run or an earlier one.
+    /// The subject and the decrees of the difference that has stopped the replica, even before its last restart.
     pub(crate) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
         Some((self.record.differs_in, self.record.differs?))
     }
@@ -449,7 +450,7 @@ impl IdentityState {
         self.machine.stored(now, claim);
     }
 
-    /// Gives the network the current identity and statement.
+    /// Returns the action that announces this replica's current identity, configuration and history to its peers.
     pub(crate) fn announce(&mut self, core: &Engine) -> Action {
         self.announced = (core.is_primary(), self.files.current_checkpoint());
         let statement = self.statement(core, &self.history.lock());

@@ -15,7 +15,7 @@ use crate::types::Position;
 pub enum MetadataWrite {
     /// Removes the mark of `rsl vouch`, which has been used and must not cover a later loss.
     ForgetVouch,
-    /// The directory lacks its history up to this position. `None`: it lacks nothing.
+    /// The directory lacks its history up to this position. `None`: the directory lacks nothing.
     Returning(Option<Position>),
     /// The directory has none of its history, and joins another set.
     ForgetHistory,
@@ -25,7 +25,7 @@ pub enum MetadataWrite {
     Identity,
     /// Writes the small files again, because they may have been deleted with other files.
     Renew,
-    /// The repairs file has these contents.
+    /// Writes these contents to the repairs file.
     Repairs(Repairs),
 }
 
@@ -109,7 +109,8 @@ impl DirectoryMetadata {
         }
     }
 
-    /// Orders the writes that record the engine's right to vote. They must end before any learned record, and before the replica votes.
+    /// Orders the writes that record the engine's right to vote. They must finish before any fetched record is logged, and
+    /// before the replica votes.
     pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
         let has_ended = mark.is_none() && self.return_mark.is_some();
         if has_ended || (self.is_vouched && !must_relearn) {

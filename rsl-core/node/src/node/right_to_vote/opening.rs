@@ -1,4 +1,5 @@
-//! What a start decides about the right to vote: whose directory this is, and whether the given list is its own [V7-25] [V7-54].
+//! The startup checks for the right to vote: which member owns this directory, and whether the given list of members matches the recorded
+//! list [V7-25] [V7-54].
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -16,7 +17,8 @@ use crate::storage::{
 use crate::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet};
 use crate::wire::ListHash;
 
-/// The most directories beside its own that a start examines. A process with many sets may keep all of them in one place.
+/// The maximum number of neighbouring directories that a starting replica examines. A process with many sets may keep all
+/// their directories in one place.
 const MAX_NEIGHBOURS: usize = 64;
 
 /// Corrects the small files that are outdated because another program or an operator has changed the directory.
@@ -67,7 +69,7 @@ pub(crate) fn open_identity(
         let files = Listing::read(disk, directory.path()).map_err(failed)?;
         let has_log = files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0);
         let mut record: DirectoryRecord = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
-        // A log without any file of this library is that of a legacy program.
+        // If the directory has a log but no file of this library, a legacy program has written that log.
         if has_log
             && !is_lost
             && record.lineage().is_none()
@@ -172,12 +174,13 @@ fn examine_history(
 /// How the caller's list relates to the one that the directory has recorded for its first configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GivenList {
-    /// It is the same, has grown, or does not count.
+    /// The given list equals the recorded list, extends it, or is not used.
     Fits,
-    /// It adds members to a set of one.
+    /// The given list adds members to a set with one member.
     GrowsSoleMember,
-    /// It lacks a member, or differs beside a checkpoint. A checkpoint that can be loaded names the members itself. Otherwise the list
-    /// may be that of a later configuration, so the replica starts, but only to ask for that.
+    /// The given list lacks a recorded member, or differs while the directory has a checkpoint. A checkpoint that can be
+    /// loaded names the members itself. Otherwise the list may belong to a later configuration, so the replica starts, but
+    /// only to ask for that configuration.
     Other,
 }
 
@@ -210,8 +213,9 @@ pub(crate) fn check_list(
     Ok(GivenList::Fits)
 }
 
-/// Makes the sound directory of a set of one the founder of the longer list. It has the whole history and has never voted with that list,
-/// so the added members may begin from it, even if they are a majority. One write records both, because a start may be interrupted [V7-54].
+/// Makes the sole member of a set the founder of the longer list, if its log is complete. That member has the whole history and has never
+/// voted with the longer list, so the added members may begin from its history, even if they are a majority. One write records both the
+/// list and the founding, because startup may be interrupted [V7-54].
 pub(crate) fn found_longer_list(
     given: &MemberSet,
     directory: &Directory,
@@ -228,7 +232,7 @@ pub(crate) fn found_longer_list(
         .map_err(|source| DirectoryError::Io { path: directory.path().to_owned(), source })
 }
 
-/// Only logs a failure: nothing depends on the file yet, and the replica writes it again before anything does.
+/// Writes the identity file, and only logs a failure. Nothing depends on the file yet, and the replica rewrites it before that changes.
 fn write_identity(directory: &Directory, record: &DirectoryRecord) {
     if let Err(error) = directory.write_record(record) {
         tracing::error!(%error, "the identity file cannot be written");
@@ -243,8 +247,8 @@ fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
     }
 }
 
-/// For an empty directory: another member directory beside it that has a history, and that this replica may have had under another id.
-/// Its member is not listed, and has used this replica's port, as far as it says.
+/// If the directory `own` is empty, finds a neighbouring member directory with a history that this replica may have written under another
+/// id. That directory's member must be unlisted and, if a port is recorded, must have used this replica's port.
 pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
     let disk = &**start.disk;
     let has_history = |path: &Path| {

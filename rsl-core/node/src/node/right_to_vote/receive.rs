@@ -1,7 +1,7 @@
 //! The check of each message before the engine gets it [V7-27].
 //!
-//! The receiver judges the sender by its statements on the connection: first its set, address and list of members, then its history, then
-//! its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
+//! The receiver judges the sender by what it has said about itself on the connection: first its set, address and list of members, then its
+//! history, then its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +46,8 @@ impl Refusals {
         self.other_history_at.retain(|member, _| members.contains(*member));
     }
 
-    /// Whether this is the status that follows a refusal for another history. The engine would fetch that history, and append it to its own.
+    /// Whether this is a status response from a member that has just refused this replica because their histories differ. Given that
+    /// response, the engine would fetch the other history and append it to its own.
     fn is_of_other_history(&self, now: Instant, message: &Message) -> bool {
         let refused_at = self.other_history_at.get(&message.header().member);
         message.kind() == Kind::StatusResponse
@@ -135,15 +136,16 @@ impl Member {
             // The engine counts no unlisted replica, but a founder has to know that such a replica is calling.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
             self.refuse(cx, &arrival, &message, refusal, actions);
-            // A question without a member id is answered, so that another set sees whom it has asked. A duplicate gets only a plain status,
-            // because the answer to a numbered question would count as a vote.
+            // A question without a member id is answered, so that another set sees whom it has asked. A duplicate of a member gets only a
+            // plain status, because the answer to a numbered question would count as a vote.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
                 cx.events.push(Event::Message { from, message });
             }
             return;
         }
-        // Only its identity can show that an unknown replica in a later configuration is of this set. Without one, it has to wait.
+        // Only the set identity can show that an unknown sender in a later configuration belongs to this set. A sender
+        // without an identity has to wait.
         if !is_of_set
             && machine.settled().is_some()
             && caller.is_some_and(|caller| caller.settled.is_none())
@@ -169,7 +171,7 @@ impl Member {
         }
         self.hear_history(cx, now, &arrival, arrival.statement, Vec::new());
         let held = match &message {
-            // The newest record does not count: a start drops a torn one.
+            // The newest record does not count: if it is torn, the member drops it when it restarts.
             Message::VoteAccepted(ack) if cx.core.is_primary() && ack.ballot == cx.core.promised() => {
                 Some(Held {
                     decree: ack.decree.previous().min(cx.core.passed()),
@@ -184,7 +186,7 @@ impl Member {
         }
     }
 
-    /// Records an answer. Even a message that a later check refuses shows that the member's connection delivers.
+    /// Records an answer. Even a message that a later check refuses shows that the member's connection works.
     fn note_answer(
         &mut self,
         cx: &mut Context,
@@ -225,12 +227,12 @@ impl Member {
             *cx.state.set_identity.lock() = Some(set);
             return true;
         }
-        // These messages cause no record. At a later configuration, the engine only asks for an invitation.
+        // These messages add nothing to the log. If a message comes from a later configuration, the engine only asks for an invitation.
         let is_later = message.header().configuration > cx.core.reached().1 && message.kind() != Kind::Join;
         is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
     }
 
-    /// Compares the sender's history with that of this replica. `checksums` are those of a summary [V7-47].
+    /// Compares the sender's history with that of this replica. `checksums` come from its `Summary` message [V7-47].
     fn hear_history(
         &mut self,
         cx: &Context,
@@ -251,7 +253,8 @@ impl Member {
         let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-            // Only differences of these sums count. The offset keeps them from beginning with 0, which marks a resumable hash.
+            // Only the differences between these checksums matter. The offset keeps them from beginning with 0, which marks
+            // a resumable hash.
             None => history
                 .since_change(checksums)
                 .into_iter()
@@ -282,7 +285,7 @@ impl Member {
         message: Option<&Message>,
         held: Option<Held>,
     ) -> Result<(), Refusal> {
-        // A replica that has stopped for a difference refuses no other member.
+        // A replica that has stopped because it differs from a majority refuses no other member.
         if cx.state.differs() {
             return Ok(());
         }
@@ -334,7 +337,7 @@ impl Member {
             Refusal::OldDirectory if arrival.caller.is_some_and(has_lost_identity) => {
                 self.answer_only(cx, from, message)
             }
-            // An earlier release would act on an answer, although its directory is old.
+            // No answer is sent, because a member of an earlier release would act on it despite its outdated directory.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => self.answer_only(cx, from, message),
             _ if member.is_empty() => {}
@@ -343,7 +346,7 @@ impl Member {
         }
     }
 
-    /// Sends the result of the check, if the sender's release knows reminders.
+    /// Tells the sender the result of the check, if its release supports `Reminder` messages.
     fn remind(
         &self,
         cx: &Context,
@@ -441,7 +444,7 @@ impl Member {
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
         }
-        // A member of an earlier configuration may only have missed that this one has moved, and needs its invitation.
+        // A member of an earlier configuration may merely have missed this replica's move, and then needs this replica's invitation.
         if reminder.refusal == Some(Refusal::Elsewhere) && theirs >= cx.core.reached().1 {
             self.refusals.elsewhere_at = Some(now);
         } else if reminder.refusal == Some(Refusal::OtherHistory) && cx.members.contains(member) {
@@ -454,7 +457,7 @@ impl Member {
             && (self.summaries.differences.of(member).is_some()
                 || reminder.statement.is_some_and(states_other));
         if !is_apart && identity.generations.is_outdated_by(reminder, cx.core.reach()) {
-            // A replica that is already in doubt reports why it waits, so it needs no alert.
+            // A replica that already knows that its log may be incomplete reports why it waits, so it needs no alert.
             if !cx.core.must_relearn() {
                 cx.reports.tell_outdated(now, member);
             }

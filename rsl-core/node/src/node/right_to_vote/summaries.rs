@@ -1,4 +1,4 @@
-//! Sends the summaries in which a member repeats its statement, and compares the histories that the members state.
+//! Sends the periodic summaries of this member's configuration and history, and compares the histories that the members report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ struct Sent {
     /// The last committed decree, and the decree that the summary named as durable.
     decrees: (Decree, Decree),
     at: Instant,
-    /// Since when that process has sent no summary itself.
+    /// Since when this replica has received no summary from that process.
     silent_since: Instant,
 }
 
@@ -85,12 +85,12 @@ impl Summaries {
         }
     }
 
-    /// Finds the decree that the next summaries name as held. `is_logged`: every record is durable.
+    /// Updates the decree that the next summaries report as durable. `is_logged` means that every record is durable.
     pub(crate) fn update_held(&mut self, core: &Engine, is_logged: bool) {
         if core.must_relearn() {
             self.held = Decree::ZERO;
         } else if is_logged {
-            // The newest record does not count: a start drops a torn one.
+            // The newest record does not count: if it is torn, the replica drops it when it restarts.
             self.held = core.passed().min(core.accepted().previous());
         }
     }

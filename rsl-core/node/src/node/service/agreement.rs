@@ -1,4 +1,4 @@
-//! Whether this member has reproduced a digest of the log, and when it asks for another [V7-58].
+//! Tracks whether this member's state has matched a digest recorded in the log, and decides when to ask for another digest [V7-58].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::types::{Decree, Instant, MemberId};
 /// A member that has had no primary for this long saves its first checkpoint without waiting for an agreed digest.
 const FIRST_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether the state that this run has loaded and replayed is the one that the set has agreed on.
+/// Whether the state that this replica has loaded and replayed is the one that the set has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Confirmation {
     /// The member is still catching up.
@@ -31,11 +31,12 @@ fn is_newer(cx: &Context, applied: &Applied) -> bool {
 }
 
 impl Service {
-    /// The decree after which this member wants another digest, even in an idle set. A restart can check a checkpoint only against a later
-    /// digest. A member that has left a digest out needs another one to be confirmed, and asks for it once it has the time.
+    /// The decree after which this member wants another digest, even in an idle set. A restarted member can check a
+    /// checkpoint only against a later digest. A member that has skipped a digest needs another digest to confirm its state,
+    /// and asks for it after the minimum pause.
     pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.reproduced()?;
-        // An upgrade waits for this member's confirmation, and under load the digest for its start has come too early for that.
+        // An upgrade waits until this member's state is confirmed. Under load, the digest taken at its startup is too early to confirm it.
         let unconfirmed = match self.confirmation {
             Confirmation::Awaits(needed) if self.is_unconfirmed && is_newer(cx, applied) => {
                 Some(needed).filter(|needed| applied.checked_at < applied.changed_at.min(*needed))
@@ -47,7 +48,8 @@ impl Service {
         saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())
     }
 
-    /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether one is possible.
+    /// Checks whether an agreed digest has confirmed the state that the member has loaded and replayed, and whether the set
+    /// can agree on a digest at all.
     pub(super) fn watch_confirmation(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let shared = &cx.state.service;
         let (reproduced, changed_at, last_delegated) = {
@@ -70,11 +72,12 @@ impl Service {
         if is_given {
             self.confirmation = Confirmation::Given;
         }
-        // With a member of an earlier release, or a build with no digest or another kind of digest, the set may never agree on one.
+        // With a member of an earlier release, or a build with no digest or another kind of digest, the set may never agree on a digest.
         let is_like_own = |report| {
             digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
         };
-        // A state that has delegated its digests may have been wrong for long, so the voters with its build still check it [V7-65].
+        // If this member has delegated its digests, its state may have been wrong for a long time. So the voters with the same build still
+        // check that state [V7-65].
         let awaits_check = last_delegated > reproduced && shared.can_be_judged.load(Ordering::Relaxed);
         let gives_none = |member: &MemberId| {
             peers.links.is_earlier_release(*member)

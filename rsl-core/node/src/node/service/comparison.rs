@@ -1,7 +1,7 @@
 //! Finds the members whose answers or state differ from this replica's [V7-49].
 //!
-//! This file compares only members with the same version of the application. It reports different states, and only the log judges
-//! them [V7-58].
+//! This file compares only members with the same version of the application. It only reports different states. The digests in the log
+//! decide which state is wrong [V7-58].
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ impl Comparison {
     }
 
     /// The most serious difference in the newest digests that this replica has in common with each other member. If a majority has another
-    /// digest than this replica, the log is about to say so.
+    /// digest than this replica, nothing is returned, because the log will soon record that digest.
     fn compare_states(
         &mut self,
         now: Instant,

@@ -22,13 +22,13 @@ pub(super) struct Delegation {
     rest: Rest,
     /// The decree of the last delegated digest, and when the loop noticed it.
     last: Option<(Decree, Instant)>,
-    /// Since when the delegated digests have led to no record, and the newest record at that time.
+    /// Since when a delegated digest has waited to be recorded in the log, and the decree of the newest recorded digest at that time.
     unrecorded: Option<(Instant, Decree)>,
     /// An operator waits for this member's own digest after this decree.
     ordered_after: Option<Decree>,
-    /// The delegated digest that this member has to make up for with a later one.
+    /// The decree of a delegated digest, if this member has to make up for it by taking a later digest itself.
     owed: Option<Decree>,
-    /// What the engine was told last.
+    /// The value of the last `Event::ExcusesLag` for the engine.
     excuses_lag: bool,
 }
 
@@ -37,7 +37,7 @@ impl Delegation {
         self.owed
     }
 
-    /// Whether the other voters have finished a delegated digest, and have rested for `times` as long as it took.
+    /// Whether the other voters have finished the delegated digest, and `times` times its duration has passed since.
     pub(super) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
         applied.delegated.is_none() || (applied.unrecorded().is_none() && self.rest.has_lasted(times))
     }
@@ -49,7 +49,7 @@ impl Delegation {
     }
 }
 
-/// The most voters that can still have the same digest of a decree.
+/// The largest number of voters that can still agree on the digest of this decree.
 fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize {
     let digest_of = |report: &&ServiceReport| {
         report.digests.iter().find(|(at, _)| Some(*at) == decree).map(|(_, digest)| *digest)
@@ -60,7 +60,7 @@ fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize
 }
 
 impl Service {
-    /// The other voters that are sound, and run the same build as this member.
+    /// The reports of the other voters that have a sound state, and run the same build as this member.
     fn delegates(&self, cx: &Context) -> Vec<&ServiceReport> {
         let is_able = |report: &&ServiceReport| {
             report.digest_took.is_some()
@@ -73,7 +73,7 @@ impl Service {
         cx.members.voters().filter_map(|node| self.report_of(node.id)).filter(is_able).collect()
     }
 
-    /// Whether something waits for this member's own digest, or its state is in doubt.
+    /// Whether something waits for this member's own digest, or this member's state may be wrong.
     fn needs_own_digest(&self, cx: &Context, applied: &Applied) -> bool {
         let agreement = &applied.agreement;
         let is_upgrading = agreement.kind.is_none_or(|kind| kind.version != applied.rules.version);
@@ -94,7 +94,7 @@ impl Service {
             || self.delegation.ordered_after.is_some()
     }
 
-    /// Decides whether this member would delegate the next digest as primary, and whether it has to make up for the last one.
+    /// Decides whether this member would delegate the next digest as primary, and whether it has to make up for the last delegated digest.
     pub(super) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
@@ -106,7 +106,7 @@ impl Service {
         let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
         let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
         let newest = delegates.iter().filter_map(|report| newest_of(report)).max();
-        // The quickest member sets the pace, so that one that has stalled once does not end all digests for long.
+        // The quickest member sets the pace, so that a single stall of another member does not suspend all digests for a long time.
         let finished = delegates.iter().filter(|report| newest_of(report) == newest);
         let quickest = finished.filter_map(|report| report.digest_took).min().unwrap_or_default();
         let recorded = applied.agreement.newest();
@@ -120,7 +120,8 @@ impl Service {
         }
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
-        // A secondary may hang, or only be saving. The limit is shorter if another one has finished and waits with its checkpoint.
+        // A secondary may hang, or only be saving. The limit is shorter if another secondary has finished its digest, and
+        // waits to publish a checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
             || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));

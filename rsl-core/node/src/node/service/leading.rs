@@ -15,8 +15,8 @@ use crate::wire::Announcement;
 
 /// The shortest pause between two requests for a digest.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
-/// The pause after a digest while a restarted member waits for one, in multiples of its duration. It exceeds the members' own pause, so
-/// that none of them leaves the next digest out.
+/// The pause between digests while a restarted member waits for a digest, in multiples of the last digest's duration. It exceeds the
+/// members' own minimum pause, so that no member skips the next digest.
 const AWAITED_PAUSE: u32 = 2 * MIN_DIGEST_PAUSE;
 /// The pause before a version or a record is submitted again. The request may have been lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
@@ -28,17 +28,18 @@ pub(super) struct Leading {
     version_at: Instant,
     /// The decree of the agreed digest that all members have to reproduce before the version rises.
     to_reproduce: Option<Decree>,
-    /// The record that the log lacks. Then the record that was submitted last, and when it may be submitted again.
+    /// The record that the log still lacks. `submitted` has the last submitted record, and the earliest time to submit it again.
     unrecorded: Option<Kind>,
     submitted: (Option<Kind>, Instant),
-    /// The members need another digest, and the last one is long enough ago.
+    /// The members need another digest, and enough time has passed since the last digest.
     is_check_due: bool,
-    /// While a request for a digest is under way: the decree of the request before it. Its duration decides when the next one is due.
+    /// While a request for a digest is under way: the decree of the previous such request. The duration of the pending digest decides when
+    /// the next digest is due.
     checks_after: Option<Decree>,
     /// A member has restarted and loaded its state since the last digests.
     has_new_process: bool,
     check_at: Instant,
-    /// The decree after which a member waits for a digest, and the last such decree for which one was demanded.
+    /// The decree after which a member waits for a digest, and the last such decree for which a digest was demanded.
     awaited_after: Option<Decree>,
     demanded_after: Option<Decree>,
 }
@@ -88,7 +89,7 @@ impl Service {
             .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
         let reproduced = reports().filter_map(|report| report.reproduced).chain(applied.reproduced()).min();
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
-        // No further digest helps a member under a verdict, so the primary asks for none on its behalf.
+        // No further digest helps a member whose state has contradicted the log, so the primary asks for none on its behalf.
         let has_verdict = applied.agreement.verdict().is_some()
             || reports().any(|report| {
                 report.reproduced.is_some() && report.state.as_ref().is_some_and(|state| !state.is_sound)

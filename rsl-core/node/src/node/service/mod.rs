@@ -1,4 +1,4 @@
-//! What the nodes of a `Replicated` tell each other about their applications, and what follows from that.
+//! The reports that the nodes of a `Replicated` exchange about their applications, and the decisions based on those reports.
 //!
 //! | file | job |
 //! |---|---|
@@ -55,7 +55,7 @@ use crate::wire::{Named, ServiceReport, StateReport};
 /// The refusal of an order that needs a `Replicated`.
 pub(super) const NO_SERVICE: &str = "its service does not run on `Replicated`";
 
-/// A report counts for this long.
+/// How long a received report stays valid.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 /// A member asks for a report when the last one is older than this.
 const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::from_secs(3));
@@ -63,9 +63,9 @@ const REPORT_REFRESH_AGE: Duration = REPEAT_INTERVAL.saturating_add(Duration::fr
 const MAX_CLOCK_JUMP: Duration = Duration::from_millis(100);
 /// The approximate number of answer checksums in a report, chosen so that the report fits into one Ethernet frame.
 const ANSWER_SAMPLE_SIZE: usize = 32;
-/// A longer digest of another member counts as this long, so that its multiples cannot overflow.
+/// The digest duration that another member reports is capped at this value, so that its multiples cannot overflow.
 const MAX_DIGEST_TIME: Duration = Duration::from_secs(3600);
-/// The maximum number of characters that are sent of the reason for a failed proof.
+/// The reason for a failed checkpoint is cut to this many characters in a report.
 const MAX_REASON_CHARS: usize = 400;
 
 /// What an operator asks of the service at one replica.
@@ -116,9 +116,10 @@ struct Sent {
     /// The report contained the clock of a majority.
     has_majority: bool,
     has_failed_proof: bool,
-    /// The decree of the newest digest, and the one after which this member wants another. A checkpoint waits for these reports.
+    /// The decree of the newest digest, and the decree after which this member wants another digest. A checkpoint waits for these reports.
     digests: (Option<Decree>, Option<Decree>),
-    /// Whether the state was sound and chosen, and what it had reproduced while it was chosen. An operator waits for these reports.
+    /// Whether the state was sound and, while an operator has chosen that state, the last decree at which it matched a digest. The operator
+    /// waits for these reports.
     verdict: (bool, Option<Decree>),
 }
 
@@ -147,7 +148,7 @@ pub(super) struct Service {
     repairing: Repairing,
     judging: Judging,
     rollout: Rollout,
-    /// The last decree that the start has replayed or found in the log.
+    /// The last decree that the replica replayed or found in the log at startup.
     started_after: Decree,
     skew: Skew,
 }
@@ -201,7 +202,7 @@ impl Service {
         report: ServiceReport,
     ) {
         let mut report = report.with_digests_moved();
-        // Release 1.1.0 compares only with its own version, and offers whatever it saves.
+        // Release 1.1.0 compares digests only within one version of the service, and offers every checkpoint that it saves.
         let version = report.version;
         let state = report.state.get_or_insert_with(|| StateReport {
             set_version: version,
@@ -234,7 +235,7 @@ impl Service {
             if known.is_none() {
                 self.leading.note_new_process();
             }
-            // A member that catches up may reach an old command long before the record about it.
+            // A member that catches up may reach an old command long before the record that declares the command readable.
             cx.state.service.note_readable(readable_through);
             self.heard.insert(member, Heard { at: now, report });
         }
@@ -438,7 +439,7 @@ impl Service {
         Ok(())
     }
 
-    /// What `rsl check` asks for.
+    /// Adds the findings about the service that `rsl check` requests.
     pub(crate) fn add_findings(&self, cx: &Context, peers: Peers<'_>, now: Instant, findings: &mut Findings) {
         let shared = &cx.state.service;
         findings.service = shared.is_on().then(|| self.report(cx, peers, now, None));
@@ -453,7 +454,7 @@ impl Service {
             shared.repairs.lock().pending.is_some() || self.lacks_checkpoint(cx, to_save);
     }
 
-    /// `None` unless the application is a `Replicated`.
+    /// The status of the service. `None` unless the application is a `Replicated`.
     pub(crate) fn status(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Option<ServiceStatus> {
         let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
         let (skew, time_ahead) = self.skew(cx, now).unzip();

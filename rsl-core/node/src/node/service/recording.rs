@@ -13,13 +13,13 @@ use crate::wire::{ServiceReport, StateReport};
 #[derive(Clone, Copy, Debug)]
 struct Voter<'a> {
     kind: DigestKind,
-    /// The newest version that has applied commands to its state.
+    /// The newest version of the service that has applied commands to this voter's state.
     build: u32,
     is_chosen: bool,
     digests: &'a [(Decree, u64)],
 }
 
-/// How the sender of a report computes its digest. `None` if it gives none.
+/// How the sender of a report computes its digest. `None` if the sender gives no digest.
 pub(super) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
     let state = report.state.as_ref().filter(|_| report.reproduced.is_some())?;
     Some(DigestKind { version: report.version, since: state.digest_since, scheme: state.digest_scheme })
@@ -45,7 +45,7 @@ impl<'a> Voter<'a> {
     }
 }
 
-/// The voters, as far as they count for the digests.
+/// What is known about the voters, for choosing the digest to record.
 #[derive(Debug)]
 struct Voters<'a> {
     sound: Vec<Voter<'a>>,
@@ -55,7 +55,7 @@ struct Voters<'a> {
 }
 
 impl Voters<'_> {
-    /// The record for the newest decree after `after` that allows one.
+    /// The digest record for the newest decree after `after` whose digest can be recorded.
     fn newest_record(&self, after: Decree) -> Option<DigestRecord> {
         let all = self.sound.iter().flat_map(|voter| voter.digests).map(|(decree, _)| *decree);
         let decrees: BTreeSet<Decree> = all.filter(|decree| *decree > after).collect();
@@ -63,12 +63,12 @@ impl Voters<'_> {
         decrees.into_iter().rev().find_map(|decree| match chosen[..] {
             [] => self.agreed(decree).or_else(|| self.objection(decree)),
             [only] => only.record(decree, Basis::Operator),
-            // Two operators contradict each other, until one of them gives up.
+            // Operators have chosen different members, so nothing is recorded until only one choice remains.
             _ => None,
         })
     }
 
-    /// The oldest build that has a digest.
+    /// The version of the oldest build that has computed the digest in `record`.
     fn oldest_with(&self, record: DigestRecord) -> Option<u32> {
         self.sound.iter().filter(|voter| voter.has(record)).map(|voter| voter.build).min()
     }
@@ -87,7 +87,8 @@ impl Voters<'_> {
         })
     }
 
-    /// The digest of the oldest build that only newer builds contradict. A missing digest might still form a majority instead.
+    /// The digest of the oldest build that only newer builds contradict. `None` while a voter's digest is missing, because that digest
+    /// might still complete a majority.
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
         let records: Option<Vec<DigestRecord>> =
             self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
@@ -109,8 +110,8 @@ impl Service {
         let majority = ids().count() / 2 + 1;
         let reports = || ids().filter_map(|member| self.report_of(member));
         if applied.agreement.kind.is_none() {
-            // A process that has replayed a command may be of a build that has dropped one of its fields. Until a majority has restarted,
-            // a member that does not know a field is taken for an outdated one instead.
+            // A process that has replayed a command may run a build that has dropped a field of that command. Until a majority has
+            // restarted, a member that does not know a field is treated as outdated instead.
             let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
             let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
             starts.sort_unstable();
@@ -146,7 +147,7 @@ mod tests {
         Voter { kind: DigestKind { version, since: 0, scheme: 0 }, build: version, is_chosen: false, digests }
     }
 
-    /// What a set of three records, of which these voters run.
+    /// The digest that a set of three records when only these voters run.
     fn recorded(sound: &[Voter<'_>], unknown: Option<u32>) -> Option<(u64, Basis)> {
         let voters = Voters { sound: sound.to_vec(), majority: 2, unknown };
         assert_eq!(voters.newest_record(Decree(5)), None);

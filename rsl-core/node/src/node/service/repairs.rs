@@ -23,7 +23,7 @@ use crate::wire::Vote;
 pub(super) struct Repairing {
     /// The contents of the repairs file.
     written: Repairs,
-    /// The checkpoint at the start.
+    /// The decree of the checkpoint from which the replica has started.
     checkpoint: Decree,
     /// Whether the engine was told to vote without a state, and whether it is primary without a state.
     counts: bool,
@@ -31,7 +31,7 @@ pub(super) struct Repairing {
     has_proposed: bool,
     /// Execution was told to lag behind a fetch of votes.
     reads_ahead: bool,
-    /// The last skip after which this replica has asked for a checkpoint.
+    /// The decree of the last skipped command after which this replica has asked for a checkpoint.
     asked_after: Decree,
     /// An operator has given a new order, so the replica has to restart.
     has_order: bool,
@@ -72,7 +72,8 @@ impl Service {
         peers: Peers<'_>,
         source: MemberId,
     ) -> Result<(), String> {
-        // A replica that starts after a stop for a difference enters no configuration, so it knows only the members in its state.
+        // A replica that restarts after it was stopped for differing from the others enters no configuration. So it knows
+        // only the members in its state.
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
@@ -160,13 +161,13 @@ impl Service {
     /// Reads the skips and records in a committed vote, before the application gets any decree of the same turn.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context, vote: &Vote) {
         if cx.state.service.read_ahead(vote) {
-            // The repairs file gets the skip before the log proves it committed, so no replay executes the command.
+            // The order to skip reaches the repairs file before the log shows it as committed, so no replay executes the command.
             self.store_repairs(cx);
             (self.has_news, cx.wants_links) = (true, true);
         }
     }
 
-    /// Makes execution lag while votes are fetched, because a skip that this member has missed follows soon after its command.
+    /// Makes execution lag while votes are fetched, because a fetched command may soon be followed by an order to skip it.
     pub(crate) fn hold_execution(&mut self, cx: &Context, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
         if mem::replace(&mut self.repairing.reads_ahead, is_fetching) != is_fetching {
@@ -216,7 +217,7 @@ impl Service {
         (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
     }
 
-    /// A member that waits for the state of one member turns to another one that the operator has chosen since.
+    /// If the operator has chosen another member while this replica waits for a state, makes that member the source of the copy.
     fn follow_choice(&self, cx: &Context) {
         if let Some(Repair::TakeState(source)) = &mut cx.state.service.repairs.lock().pending
             && cx.state.progress.lacks_state()
@@ -229,7 +230,7 @@ impl Service {
         }
     }
 
-    /// Returns the reason if the replica has to restart.
+    /// Advances the pending repair. Returns the reason if the replica has to restart.
     pub(super) fn watch_repairs(
         &mut self,
         cx: &mut Context,
@@ -273,7 +274,7 @@ impl Service {
                 (repairs.pending, restarts) = (None, true);
             }
             Some(_) if !lacks_state && !restarts => {
-                // A copied state in memory needs its own checkpoint, or the next start would lose it.
+                // A copied state in memory needs its own checkpoint, or it would be lost at the next restart.
                 let needed = state.stored.skips_through().max(repairing.checkpoint.next());
                 if state.stored.is_on() || cx.files.current_checkpoint().is_some_and(|saved| saved >= needed)
                 {

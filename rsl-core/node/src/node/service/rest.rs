@@ -26,7 +26,7 @@ impl Rest {
         (self.took, self.now) = (took, now);
     }
 
-    /// Whether the last digest has been over for `times` as long as it took.
+    /// Whether the time since the last digest is at least `times` times that digest's duration.
     pub(super) fn has_lasted(&self, times: u32) -> bool {
         self.now.since(self.since) >= self.took * times
     }

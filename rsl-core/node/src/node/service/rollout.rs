@@ -1,4 +1,4 @@
-//! Keeps what a newer build saves away from older builds, until the version of the set has risen [V7-63].
+//! Keeps older builds from receiving the checkpoints and states of a newer build, until the version of the set has risen [V7-63].
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use crate::node::context::Context;
 use crate::types::MemberId;
 use crate::wire::{LogRange, ServiceReport};
 
-/// What the engine was told last.
+/// The values that were last reported to the engine.
 #[derive(Debug, Default)]
 pub(super) struct Rollout {
     offered: Option<LogRange>,
@@ -40,7 +40,8 @@ impl Service {
         }
     }
 
-    /// Whether this build can load the state of a member, as far as that is known. A build that is too old for the set tries, and ends.
+    /// Whether this build can load the state of a member, as far as that is known. A build that is too old for the set tries to load the
+    /// state, and then stops.
     pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
         self.report_of(member).is_none_or(|report| {

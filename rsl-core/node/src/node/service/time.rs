@@ -9,7 +9,7 @@ use crate::replicated::Time;
 use crate::shared::{LatestClock, MajorityClock, Offset};
 use crate::types::Instant;
 
-/// A larger distance from the majority's clock is reported.
+/// A clock is reported if it differs from the majority's clock by more than this.
 const MAX_SKEW: Duration = Duration::from_secs(2);
 /// A skew is reported only after it has lasted this long, because one delayed report looks like a skew too.
 const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
@@ -18,7 +18,7 @@ const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(super) struct Skew {
     latest: LatestClock,
-    /// Since when the clock here, and the time of the set, are wrong.
+    /// Since when the local clock has been wrong, and since when the time of the set has been wrong.
     of_clock: Option<Instant>,
     of_set: Option<Instant>,
 }

@@ -1,4 +1,4 @@
-//! What follows when this member's state contradicts the log, and the operator's choice of the right state [V7-58].
+//! Handles a state that contradicts a digest in the log, and an operator's choice of the right state [V7-58].
 //!
 //! The log of such a member is right, so it keeps voting. It only stops serving, leading and saving.
 
@@ -13,17 +13,18 @@ use crate::node::right_to_vote::differences::{Difference, Finding};
 use crate::shared::{Basis, MIN_DIGEST_PAUSE};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
-/// How long a member stays chosen. The tool repeats its order, so no choice outlives its operator by more than this.
+/// How long an operator's choice of this member's state lasts. The tool repeats its order, so the choice ends at most this
+/// long after the tool does.
 const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
-/// The shortest pause between two digests for a choice.
+/// The shortest pause between two digests while an operator has chosen this member's state.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Judging {
     asks_again_at: Instant,
-    /// Until when this member is chosen, and the decree after which it needs a digest for that.
+    /// When the operator's choice of this member expires, and the decree after which that choice needs a digest.
     choice: Option<(Instant, Decree)>,
-    /// What the engine was told last.
+    /// Whether the state is refuted, as last reported to the engine.
     is_refuted: bool,
     has_verdict: bool,
 }
@@ -58,7 +59,7 @@ impl Service {
             tracing::warn!("an operator has chosen the state of this replica as the right one");
             cx.core.accepted()
         });
-        // A member that has copied the state since the last digest needs another one to confirm it.
+        // A member that has copied the state since the last digest needs another digest to confirm its copy.
         let is_recorded = shared.applied.lock().reproduced() > Some(after);
         let asks_again =
             is_recorded && now >= self.judging.asks_again_at && self.rest.has_lasted(MIN_DIGEST_PAUSE);
@@ -87,7 +88,7 @@ impl Service {
             match verdict {
                 Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
                 Some(_) => RareBranch::Disputed.reached(),
-                // The engine has stopped saving at the first refusal.
+                // Saving has to be allowed again, because the engine stopped saving when the first save was refused.
                 None => cx.events.push(Event::Command(Command::AllowSaveState(cx.state.allows_saving()))),
             }
         }
@@ -108,8 +109,8 @@ impl Service {
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }
 
-    /// The member that is still chosen, if it has the digest of this decree and a state that this build can load. An old record alone must
-    /// not make a member give up its state, because a new build may contradict it for another reason.
+    /// The member that an operator currently has chosen, if it has the digest of this decree and a state that this build can load. An old
+    /// record alone must not make a member give up its state, because a new build may contradict it for another reason.
     fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
             self.report_of(*member).is_some_and(|report| {
@@ -119,7 +120,7 @@ impl Service {
         })
     }
 
-    /// The verdict as the operator is told of it.
+    /// The finding for the operator, if the state has contradicted a digest in the log.
     pub(crate) fn verdict_finding(&self, cx: &Context) -> Option<Finding> {
         let own = cx.state.service.traits.get().filter(|_| !cx.state.progress.lacks_state())?.version;
         let applied = cx.state.service.applied.lock();

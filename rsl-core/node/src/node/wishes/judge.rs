@@ -1,4 +1,5 @@
-//! What an edit makes of the members. Every entrance asks here: the tool, the calls of each language, and forced changes [V7-56].
+//! Computes the list of members that results from an edit. The tool, the calls of each language, and forced changes all use
+//! this code [V7-56].
 
 use std::collections::BTreeSet;
 
@@ -7,14 +8,14 @@ use crate::wire::admin::{Edit, MAX_LISTED};
 
 const RESTATE: &str = "cancel that change, or state all wanted members";
 
-/// The lists of members that a configuration stands for. None has the bytes of a wish in its cookie.
+/// The lists of members that a configuration holds. Their cookies omit the encoded wish (the target of an unfinished change).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lists {
     pub(crate) number: u32,
     pub(crate) present: MemberSet,
-    /// The present members, unless a wish is recorded.
+    /// The target of the unfinished change, or the present members if no such change is recorded.
     pub(crate) wanted: MemberSet,
-    /// The present members without those that the wish has added.
+    /// The present members without those that the unfinished change has added.
     pub(crate) before: MemberSet,
     pub(crate) has_wish: bool,
 }
@@ -22,7 +23,7 @@ pub(crate) struct Lists {
 /// Why an edit is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Misfit {
-    /// Its result holds already. The first time that is probably a mistyped id, and for a repeat it is a success.
+    /// The edit's result already holds. On a first attempt that probably means a mistyped id. On a retry it means success.
     Already(String),
     Wrong(String),
 }
@@ -46,7 +47,7 @@ impl Lists {
         }
     }
 
-    /// These members, without a wish.
+    /// The lists for a set with these members and no unfinished change.
     fn plain(members: &MemberSet) -> Lists {
         let [present, wanted, before] = [members; 3].map(MemberSet::clone);
         Lists { number: 0, present, wanted, before, has_wish: false }
@@ -88,7 +89,7 @@ impl Lists {
                     let why = format!("there is a member {} already", node.id);
                     return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
                 }
-                // It continues the addition of a member that has no vote yet.
+                // The edit continues the addition of a member that has no vote yet.
                 _ => {
                     let place = self.place(node.id)?;
                     members.nodes[place] = spelt(present, node);
@@ -115,7 +116,7 @@ impl Lists {
         Ok(members)
     }
 
-    /// Where a member stands in the wanted list.
+    /// The index of a member in the wanted list.
     fn place(&self, id: MemberId) -> Result<usize, Misfit> {
         self.wanted.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
             Misfit::Wrong(if self.present.contains(id) {
@@ -130,7 +131,7 @@ impl Lists {
         format!("there is no member {id}: the members are {}", names(&self.present.nodes))
     }
 
-    /// Refuses to continue a change without a member that is to replace others.
+    /// Refuses an edit that drops a new voter from an unfinished change in which that voter is to replace others.
     fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
         let is_dropped = |node: &&Node| !votes(&self.present, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
@@ -153,12 +154,12 @@ fn names(nodes: &[Node]) -> String {
     nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// The entry of the set, if this is another spelling of its address.
+/// Returns `node`, but with the set's existing spelling of its address if both name the same place.
 fn spelt(members: &MemberSet, node: &Node) -> Node {
     members.get(node.id).filter(|known| is_same_place(known, node)).unwrap_or(node).voting(node.is_voting())
 }
 
-/// Checks what can be wrong with a list of wanted members in any set.
+/// Checks a list of wanted members for errors that do not depend on the present set.
 ///
 /// # Errors
 /// When the list is too long, or names a member twice.
@@ -188,7 +189,7 @@ pub fn is_same_place(one: &Node, other: &Node) -> bool {
         && (one.rsl_port, one.effective_learn_port()) == (other.rsl_port, other.effective_learn_port())
 }
 
-/// Whether a configuration with one of the entries needs no change to have the other, apart from the vote.
+/// Whether two entries have the same address in the same spelling. The right to vote is ignored.
 pub(super) fn is_same_entry(one: &Node, other: &Node) -> bool {
     is_same_place(one, other) && (one.ip, one.host()) == (other.ip, other.host())
 }
@@ -203,7 +204,7 @@ pub(super) fn is_same(one: &MemberSet, other: &MemberSet) -> bool {
     one.nodes.len() == other.nodes.len() && one.nodes.iter().all(has)
 }
 
-/// Whether these members are what the edit asks for. Only the set can tell that of a cancellation.
+/// Whether these members are what the edit asks for. Always false for a cancellation, whose result only the set knows.
 #[must_use]
 pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| {

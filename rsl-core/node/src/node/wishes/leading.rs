@@ -1,4 +1,5 @@
-//! The primary's part: it confirms its configuration to the members that have a caller, commits their offers, and takes the steps [V7-56].
+//! The primary's part in a stepwise change of the members. The primary confirms its configuration to the members at which a caller waits,
+//! commits the lists that they offer, and takes the steps [V7-56].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +19,15 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
-/// The last round of notes that was heard of each member.
+/// The round number of the last note received from each member.
 type Rounds = Vec<(MemberId, u64)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The term of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<(Term, bool)>,
-    /// The rounds that it had heard at a moment of this term. It confirms them when a majority has followed it since.
+    /// The rounds that the primary had received at some moment of this term. It confirms them once a majority has followed
+    /// it after that moment.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
     /// Since when a step has been due. The step needs messages from after this moment, because a member may have died just before.
@@ -38,7 +40,7 @@ pub(super) struct Leading {
 #[derive(Debug, Default)]
 pub(super) struct PrimaryReport {
     pub(super) obstacle: Option<Obstacle>,
-    /// The member whose offer has that obstacle.
+    /// The member whose offered list is held up by `obstacle`.
     pub(super) asker: Option<MemberId>,
     pub(super) confirmed: Rounds,
 }
@@ -68,7 +70,7 @@ impl Leading {
             self.confirmed.clear();
             return PrimaryReport::default();
         }
-        // An offer names the configuration that it is based on, so no change between its judgment and its commit goes unseen.
+        // An offer names the configuration that it is based on, so the primary notices any change since the offer was made.
         let offers = notes.fresh(now).filter(|(_, note)| note.configuration == lists.number);
         let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
         let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
@@ -95,7 +97,7 @@ impl Leading {
         report
     }
 
-    /// Takes the next step to the offered or the recorded members, if it can. Returns what the wish waits for.
+    /// Takes the next step towards the offered or the recorded list of members, if possible. Returns what the change waits for.
     fn take_step(
         &mut self,
         cx: &mut Context,
@@ -150,7 +152,7 @@ impl Leading {
             self.due_since = Some(since);
             return Obstacle::Changing;
         }
-        // An earlier release would show the wish to the application, as a part of its cookie.
+        // An earlier release would show the recorded list of wanted members to the application, as a part of the configuration cookie.
         let knows_wishes = |node: &Node| {
             let was_asked =
                 lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
@@ -158,7 +160,7 @@ impl Leading {
         };
         let votes_alone = |nodes: &[Node]| nodes.iter().all(|node| node.is_voting() == (node.id == own));
         let (nodes, obstacle) = match step {
-            // The digest of a sole voter decides, so this is the last chance to compare its state with another [V7-65].
+            // A sole voter's digest always wins, so this is the last chance to compare its state with another member's [V7-65].
             Step::Change(nodes)
                 if !is_forced && votes_alone(&nodes) && !cx.state.service.may_give_state() =>
             {
@@ -174,7 +176,7 @@ impl Leading {
                 }
                 return Obstacle::Changing;
             }
-            // A change to the same members records the offer, unless its caller is about to get a refusal.
+            // The offer is recorded by a change that keeps the present members, unless the offer's caller is about to be refused.
             Step::Wait(obstacle) => match (&obstacle, offer) {
                 (Obstacle::Checkpoint | Obstacle::CatchUp(_), Some(_)) => {
                     (lists.present.nodes.clone(), obstacle)
@@ -199,7 +201,8 @@ impl Leading {
                 .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
                 .is_ok()
             {
-                // The change may wait in the queue beyond the next poll. A second copy would end the wish in the next configuration.
+                // The change may wait in the queue beyond the next poll. Submitting it twice would erase the wanted members
+                // in the next configuration.
                 self.proposed = Some((term, true));
             }
         }

@@ -1,7 +1,8 @@
 //! Takes a set step by step to the members that an operator wants. Such a request is called a *wish* [V7-56].
 //!
-//! 1. Any member takes a wish, and waits until the primary confirms that it knows the newest configuration.
-//! 2. It judges the edit on that configuration, and offers the resulting list. The primary ignores an offer for any other configuration.
+//! 1. Any member takes a wish, and waits until the primary confirms that this member knows the newest configuration.
+//! 2. The member applies the edit to that configuration, and offers the resulting list. The primary ignores an offer for any
+//!    other configuration.
 //! 3. The primary commits the list with its first change, before it waits for anything. Each later primary continues from that record.
 //!
 //! If a member's release knows no wishes, nothing is recorded, and the member with the caller keeps offering the list.
@@ -39,7 +40,7 @@ use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node};
 use crate::wire::admin::Wanted;
 use crate::wire::{Announcement, Echo, MemberNote, Named, Obstacle, WishOffer};
 
-/// The time between two polls while a wish is open.
+/// The time between two polls while a change of the members is unfinished.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// The pause before a first checkpoint is asked for again.
 const CHECKPOINT_RETRY: Duration = Duration::from_millis(250);
@@ -48,7 +49,8 @@ const ALERT_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 pub(super) struct Wishes {
-    /// Those of the configuration that votes, and when this replica has entered it. A member that saves executes that much later.
+    /// The member lists of the voting configuration, and when this replica entered that configuration. A member that is saving a checkpoint
+    /// executes the change much later.
     lists: Lists,
     entered_at: Instant,
     open: Vec<Open>,
@@ -60,11 +62,12 @@ pub(super) struct Wishes {
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
     needs_checkpoint: bool,
     copies_at: Instant,
-    /// The decree of the change that has ended a wish or the last non-voting member, until a checkpoint is asked for.
+    /// The decree of the change after which the set has neither an unfinished change nor a non-voting member. Cleared when a
+    /// checkpoint is requested.
     plain_from: Option<Decree>,
 }
 
-/// What holds during one poll.
+/// The facts that stay fixed during one poll.
 #[derive(Clone, Copy)]
 struct Poll<'a> {
     now: Instant,
@@ -82,7 +85,7 @@ impl Poll<'_> {
         self.notes.of(self.now, self.status.current_primary?, self.lists.number)
     }
 
-    /// What the wish waits for, according to the primary's last note.
+    /// What the change of the members waits for, according to the primary's last note.
     fn obstacle(&self) -> Obstacle {
         match (self.primary_note(), self.status.current_primary) {
             (Some(note), _) => note.obstacle.clone().unwrap_or(Obstacle::Changing),
@@ -103,7 +106,8 @@ impl Poll<'_> {
         }
     }
 
-    /// Reports the state of each wish to its caller. Returns the offer for the oldest wish that the configuration has not recorded.
+    /// Reports the state of each requested change to its caller. Returns the offer for the oldest request that the
+    /// configuration has not recorded.
     fn follow(&self, all: &mut Vec<Open>, takes_part: bool) -> Option<WishOffer> {
         let Poll { now, own, status, lists, notes, .. } = *self;
         let view = View {
@@ -131,7 +135,7 @@ impl Poll<'_> {
 }
 
 impl Lists {
-    /// The present members, and the recorded wish.
+    /// The present members, and the wanted members of an unfinished change.
     pub(super) fn shown(&self, obstacle: Option<Obstacle>) -> Wanted {
         let wanted = self.has_wish.then(|| self.wanted.clone());
         Wanted {
@@ -192,18 +196,18 @@ impl Wishes {
         self.needs_checkpoint
     }
 
-    /// Accepts an operator's wish.
+    /// Accepts an operator's request for other members.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
         self.open.push(Open::new(wish, self.notes.round + 1, now));
         self.poll_at = Some(now);
     }
 
-    /// Whether any caller waits at this member for a wish.
+    /// Whether any caller waits at this member for a change of the members.
     pub(crate) const fn are_open(&self) -> bool {
         !self.open.is_empty()
     }
 
-    /// The present members, and the recorded wish with what it waits for.
+    /// The present members and, during an unfinished change, the wanted members and what the change waits for.
     pub(crate) fn wanted(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Wanted {
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
         let poll =
@@ -233,7 +237,7 @@ impl Wishes {
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        // Members that do not take turns may all save at once, and none of them could lead then.
+        // Members that do not take turns at saving checkpoints may all save at once, and none of them could lead then.
         let is_saving = !cx.settings.engine.saves_in_turn && (status.saving || plain_from.is_some());
         note.is_ready = status.state_configuration == lists.number && is_ready && !is_saving;
         note.echo = Some(echo.clone());
@@ -252,7 +256,7 @@ impl Wishes {
         note.is_asking |= leading.is_asking();
         self.poll_at = None;
         if note.is_asking || (status.role != Role::Inactive && (is_asked || is_behind || lists.has_wish)) {
-            // Without a majority or a primary a wish can wait for days, so it is polled quickly only while a caller waits.
+            // Without a majority or a primary a change can wait for days, so it is polled quickly only while a caller waits.
             let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
             let is_quick =
                 is_asked || !matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
@@ -277,7 +281,8 @@ impl Wishes {
         self.open_way_back(cx, status);
     }
 
-    /// Asks for a checkpoint after the last list of members that only this library understands, so that a legacy program would replay none.
+    /// Asks for a checkpoint after the last list of members that only this library understands, so that a legacy program
+    /// would not replay such a list.
     fn open_way_back(&mut self, cx: &mut Context, status: &Status) {
         let role = status.role;
         // A member that saves starts no election, so the checkpoint waits for the first vote of the configuration.

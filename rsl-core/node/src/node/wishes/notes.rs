@@ -1,7 +1,7 @@
-//! The notes that the members send each other while a wish is open, and what they prove [V7-56].
+//! The notes that the members send each other during a change of the members, and what can be concluded from them [V7-56].
 //!
-//! Each note has the number of its *round*, and repeats the last round that it has heard of each member. So a member can tell that a
-//! note was written after a given moment of its own, without comparing clocks.
+//! Each note has the number of its *round*, and repeats the last round that its sender has received from each member. So a member can tell
+//! that a note was written after a given moment of its own, without comparing clocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::wire::{Echo, MemberNote};
 /// How long a member's note stays valid.
 const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 
-/// A moment at this member, in each of the terms in which another member can show that it has lived after it.
+/// A point in time at this member, as a round, a clock reading and a decree. Another member can use any of the three to show that it was
+/// alive after that point.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     round: u64,
@@ -24,7 +25,7 @@ pub(super) struct Moment {
 #[derive(Debug)]
 pub(super) struct Notes {
     own: MemberId,
-    /// The round of this member's last note. It begins at random, so that the echo of an earlier process proves nothing.
+    /// The round of this member's last note. Rounds begin at a random number, so that replies to an earlier process do not count.
     pub(super) round: u64,
     /// The last note of each member, this one included.
     last: BTreeMap<MemberId, (Instant, MemberNote)>,
@@ -61,13 +62,13 @@ impl Notes {
             .collect()
     }
 
-    /// Whether a list of rounds has one of this member from `round` on.
+    /// Whether `rounds` contains a round of this member that is `round` or later.
     fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
         rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
     }
 
     /// Whether a primary has said, from this round and time on, that no configuration after `number` is committed. Release 1.1.0 confirms
-    /// nothing, so its word counts when it arrives.
+    /// nothing, so its note counts as soon as it arrives.
     pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
         self.last.iter().any(|(member, (at, note))| {
             note.configuration <= number
@@ -82,7 +83,7 @@ impl Notes {
         Moment { round: self.round, at: now, accepted: status.accepted.decree }
     }
 
-    /// At the primary: whether a member has followed it after this moment.
+    /// Whether a member has followed this primary after the moment `since`.
     pub(super) fn has_followed(&self, status: &Status, member: MemberId, since: Moment) -> bool {
         let vote = status.votes.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote);
         let echoes = |echo: &Echo| echo.promised == self.own && self.repeats(&echo.heard, since.round);

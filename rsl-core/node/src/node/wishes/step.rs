@@ -18,11 +18,11 @@ pub(super) struct Facts<'a> {
     pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
     /// The member may vote, and has applied nearly everything.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// The members may all save at once, and this one has said that it is not ready.
+    /// The members may all save at once, and the given member has said that it is not ready.
     pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
     /// The member is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
-    /// The member would continue the wish if it became primary.
+    /// The member would continue the unfinished change if it became primary.
     pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
 }
 
@@ -37,7 +37,8 @@ fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
     members.nodes.iter().filter(|node| holds(node)).map(|node| node.id).collect()
 }
 
-/// First the moves, then the new members without a vote, and then all changes of the votes and the removals at once.
+/// Chooses the next step. Members move first. Then new members join as non-voting members. Finally, one step makes all promotions,
+/// demotions and removals.
 pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     let Lists { present, before, .. } = lists;
     // An acknowledgement from the old address says nothing about the new one.
@@ -68,7 +69,7 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     if joiners.is_empty() {
         next = wanted.clone();
     } else {
-        // All earlier members stay until the last step, so that a cancellation finds them.
+        // All earlier members stay until the last step, so that they are still there if the change is cancelled.
         next.nodes.retain(|node| before.contains(node.id) || wanted.contains(node.id));
         next.nodes.extend(joiners.iter().map(|node| node.voting(false)));
     }
@@ -86,7 +87,7 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     if !joiners.is_empty() {
         return if facts.has_checkpoint { change(next) } else { Step::Wait(Obstacle::Checkpoint) };
     }
-    // Beside an early release nothing records which voters have just joined, so a list waits for all of them.
+    // With an early release in the set, nothing records which voters have just joined. So a change to a whole list waits for all voters.
     let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.is_early)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
@@ -106,7 +107,7 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     }
 }
 
-/// What keeps the voters of `next` from electing a primary: one of them has to be in touch with a majority that works.
+/// What keeps the voters of `next` from electing a primary: one of them has to be in touch with a working majority.
 fn obstacle(
     present: &MemberSet,
     next: &MemberSet,
@@ -123,7 +124,7 @@ fn obstacle(
     let could_win = |node: &Node| {
         works(node.id) && next.has_majority(|member| works(member) && are_in_touch(node.id, member))
     };
-    // The same voters have to commit the change itself.
+    // Unchanged voters need no check, because they have to commit the change itself.
     if (next.voters().all(stays) && next.voters().count() == present.voters().count())
         || next.voters().any(could_win)
     {

@@ -1,4 +1,5 @@
-//! A caller's wish at the member that has taken it: judged on the newest members, offered to the primary, and watched [V7-56].
+//! A wish (a caller's request for other members) at the member that has accepted it. That member checks the wish against the newest
+//! configuration, offers it to the primary, and watches its progress [V7-56].
 
 use std::fmt;
 use std::time::Duration;
@@ -11,19 +12,19 @@ use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::admin::Edit;
 use crate::wire::{Obstacle, WishOffer};
 
-/// A wish is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
+/// A change is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The progress of a wish.
+/// The progress of a wish, which is a request for other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WishState {
-    /// Only this member knows the wish, and would forget it at a restart.
+    /// Only this member knows the request, and would forget it at a restart.
     Offered(Obstacle),
-    /// The wish is committed, so each primary continues it.
+    /// The request is committed, so each primary continues it.
     Recorded(Obstacle),
     /// The set has the wanted members, and the members that the edit names are ready.
     Done,
-    /// The wish was given up because of this obstacle.
+    /// The request was given up because of this obstacle.
     Refused(Obstacle),
     /// The edit does not fit the members, or its result is not a valid set.
     Invalid(String),
@@ -38,13 +39,13 @@ pub struct Wish {
     pub edit: Edit,
     /// Makes the new configuration cookie. `None` keeps the present cookie.
     pub cookie: Option<CookieMaker>,
-    /// An earlier attempt has had no result, so it is no mistake if the member to add is there, or the one to remove is gone.
+    /// The caller is retrying after an attempt without a result. So it is not an error if the member is already added or removed.
     pub is_repeated: bool,
     /// The change is made even if no majority of the new voters works.
     pub is_forced: bool,
     /// The members that have passed the [review](crate::Change::review_newcomers) at their new addresses, with their features.
     pub newcomers: Vec<(MemberId, u64)>,
-    /// Receives the state several times a second. Returning false withdraws the wish, unless it is recorded already.
+    /// Receives the progress several times a second. Returning false withdraws the request, unless it is recorded already.
     pub watch: Box<dyn FnMut(&WishState) -> bool + Send>,
 }
 
@@ -70,16 +71,16 @@ pub(super) struct View<'a> {
     pub(super) takes_part: bool,
 }
 
-/// A wish whose caller waits.
+/// A requested change of the members whose caller is still waiting.
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) wish: Wish,
-    /// The first round and time after the call, until the primary has confirmed this member's configuration.
+    /// The first round and time after the call. `None` once the primary has confirmed this member's configuration.
     unconfirmed: Option<(u64, Instant)>,
-    /// What this member has offered last: the edit, or the list that a whole list or a cancellation has come to.
+    /// What this member has offered last: the edit itself or, for `Edit::Set` and `Edit::Cancel`, the resulting list.
     goal: Option<Edit>,
     is_recorded: bool,
-    /// Since when the primary has reported an obstacle that would refuse the wish.
+    /// Since when the primary has reported an obstacle for which the request is refused if it lasts.
     blocked_since: Option<Instant>,
 }
 
@@ -88,7 +89,7 @@ impl Open {
         Open { wish, unconfirmed: Some((round, now)), goal: None, is_recorded: false, blocked_since: None }
     }
 
-    /// Returns the state of the wish. If it needs a change, and no earlier wish has made an `offer`, it makes one.
+    /// Returns the progress of the request. Sets `offer` if the members have to change and no earlier request has set it.
     pub(super) fn follow(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
         let View { status, lists, .. } = *view;
         self.unconfirmed.take_if(|(round, since)| (view.is_confirmed)(*round, *since));
@@ -107,7 +108,7 @@ impl Open {
         let mut members = match lists.judge(&self.wish.edit) {
             Ok(members) => members,
             Err(Misfit::Already(_)) if self.wish.is_repeated => lists.wanted.clone(),
-            // The offer of another member may be one that the configuration cannot record.
+            // Wait instead of refusing: another member has offered a change, which the configuration may be unable to record.
             Err(_) if view.asker.is_some_and(|asker| asker != view.own) => return self.wait(view, false),
             Err(misfit) => return WishState::Invalid(misfit.into()),
         };
@@ -141,7 +142,7 @@ impl Open {
         state
     }
 
-    /// Waits for the primary, or gives up if its obstacle lasts. `is_considered`: that obstacle is the one of this wish.
+    /// Waits for the primary, or gives up if the primary's obstacle lasts. `is_considered` means that the obstacle concerns this request.
     fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
         let is_blocked = match obstacle {
             Obstacle::EarlierPrimary(_) => true,
@@ -160,20 +161,21 @@ impl Open {
     }
 }
 
-/// The state of a wish whose goal the wanted members meet.
+/// The progress of a request whose `goal` is already part of the wanted members.
 fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let View { status, lists, own, .. } = *view;
-    // A whole list may keep a member that is down, so such a wish waits only for this member.
+    // A whole list may keep a member that is down, so such a request waits only for the local member.
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
     if !is_met(&lists.present, goal) {
         WishState::Recorded(view.obstacle.clone())
     } else if status.state_configuration < lists.number {
-        // The caller may ask this member for the members next.
+        // This member has to execute the change first, because the caller may next ask it for the list of members.
         WishState::Recorded(Obstacle::Changing)
     } else if status.role == Role::Inactive {
-        // The caller may end this member next, and until the new configuration has begun it may be the only one with the last step.
+        // The caller may stop this member next. Until the new configuration has begun, this member may be the only one that
+        // knows the last step.
         let has_begun = status.defunct >= lists.number.saturating_sub(1);
         if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {

@@ -1,4 +1,4 @@
-//! How closely votes follow each other where several may be in flight.
+//! Decides the interval between votes when several votes may be in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,19 +27,19 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The log has written a batch in this time.
+    /// Records how long the log took to write a batch.
     pub(super) fn written(&mut self, took: Duration) {
         // Every disk stalls now and then. One stall must not make requests wait for a whole vote.
         self.write =
             if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
     }
 
-    /// A vote begins.
+    /// Records that a vote begins.
     pub(super) fn sent(&mut self, now: Instant) {
         self.in_flight.push_back(now);
     }
 
-    /// A vote was chosen after the duration `vote`, and so were all before it.
+    /// Records that a vote was chosen after the duration `vote`. All earlier votes are then chosen too.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
         // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would continue to overlap.
         self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
