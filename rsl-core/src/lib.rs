@@ -66,8 +66,8 @@
 //! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these are on by default.
 //! `sim` adds the simulator and the model of the legacy library.
 //!
-//! In the repository, `docs/SERVICES.md` leads from here to production. `[PROTO-66]` at the end of a sentence cites a clause of
-//! `docs/spec`.
+//! In the repository, `docs/SERVICES.md` explains how to take a service to production. `[PROTO-66]` at the end of a sentence cites a clause
+//! of `docs/spec`.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].

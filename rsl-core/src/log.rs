@@ -1,8 +1,8 @@
 //! A subscriber for the diagnostic log that cannot stop a member.
 //!
 //! The library logs with `tracing`, also on the threads that keep a member alive. The usual subscriber of `tracing_subscriber` writes on
-//! those threads, so it blocks when its output stalls, and it panics when that is closed or full. Here another thread writes, and lines
-//! that cannot be written are dropped and counted.
+//! those threads, so it blocks when its output stalls, and it panics when the output is closed or full. Here another thread writes, and
+//! lines that cannot be written are dropped and counted.
 //!
 //! ```
 //! rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
@@ -19,7 +19,8 @@ use tracing_subscriber::fmt::MakeWriter;
 use crate::runtime::{LogThread, LogWork};
 use crate::types::Escaped;
 
-/// An error waits this long for its write, because the process may be about to exit. While the output hangs, nothing waits.
+/// A thread that logs an error waits up to this long for the line to be written, because the process may be about to exit. While the output
+/// hangs, no thread waits.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
 /// Installs the subscriber of the process. It writes the lines of this level and the more severe ones to standard error.
@@ -33,7 +34,7 @@ pub fn to_stderr(level: Level) -> io::Result<()> {
 /// Like [`to_stderr`], with another output, such as a file.
 ///
 /// # Errors
-/// The same.
+/// Like [`to_stderr`].
 pub fn to(output: impl Write + Send + 'static, level: Level) -> io::Result<()> {
     let lines = tracing_subscriber::fmt().with_ansi(false).log_internal_errors(false).with_max_level(level);
     tracing::subscriber::set_global_default(lines.with_writer(Writer::start(output)?).finish())

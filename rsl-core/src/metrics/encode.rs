@@ -127,7 +127,7 @@ impl Families<'_, '_> {
         self.metric(MetricType::Counter, name, help, |reading| vec![(None, value(reading))])
     }
 
-    /// A gauge that only a running replica has, and not always.
+    /// Writes a gauge whose value comes from the replica's event loop. A replica that is not running, or has no such value, is left out.
     fn gauge_of_loop<V: Into<Value>>(
         &mut self,
         name: &str,
@@ -154,7 +154,7 @@ impl Families<'_, '_> {
         })
     }
 
-    /// The same for values that only the loop knows.
+    /// Like `labelled`, for values that only the replica's event loop knows.
     fn labelled_of_loop<V: Into<Value>>(
         &mut self,
         kind: MetricType,
@@ -258,7 +258,7 @@ impl Families<'_, '_> {
         })
     }
 
-    /// Those that only a `Replicated` has.
+    /// Writes the metrics that only a `Replicated` has.
     fn service(&mut self) -> Result {
         let help = "1 while members are known to have given different answers";
         self.gauge_of_loop("answers_differ", help, |part| Some(part.service?.answers_differ))?;

@@ -1,4 +1,4 @@
-//! Whether the replicas of a runtime work, in words.
+//! Health checks for the replicas of a runtime, with a line of text for each problem.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use crate::runtime::Runtime;
 use crate::settings::forms::address_of;
 use crate::types::Escaped;
 
-/// A write or a loop that takes this long is stuck. A restart does not help one that is only slow.
+/// A log write or an event loop counts as stuck after this time. A restart would not help a replica that is only slow.
 const STUCK: Duration = Duration::from_secs(10);
-/// An application that finishes no decree for this long hangs.
+/// An application counts as stuck if it finishes no decree for this long.
 const APPLICATION_STUCK: Duration = Duration::from_secs(30);
 
 /// The state of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Why the process needs a restart, a line each: a replica has ended, or it, its disk or its application is stuck. Empty if it is
-    /// healthy.
+    /// Why the process needs a restart, one line per replica: the replica has ended or is stuck, or its disk or its application is stuck.
+    /// Empty if the process is healthy.
     pub faults: Vec<String>,
     /// Why the set cannot count on a replica, a line each: it has acknowledged no recent vote, or its execution trails by more
     /// than an election delay. Faults count too.
@@ -60,7 +60,7 @@ impl Health {
 
 enum State {
     Ready,
-    /// A restart would not help.
+    /// The replica is not ready, but a restart would not help.
     Waits(String),
     Fails(String),
 }

@@ -1,7 +1,8 @@
 //! Figures of all replicas of a runtime, in the formats that Prometheus reads.
 //!
-//! [`text`] returns them, for services that have an HTTP server; [`Server`] is a small one for the others (feature `metrics-server`).
-//! The functions are for the default runtime; [`Runtime`] has methods for another one. `docs/MONITORING.md` lists the metrics.
+//! [`text`] returns the metrics, for services that have their own HTTP server. Other services can use the small [`Server`] (feature
+//! `metrics-server`). The functions of this module report on the default runtime; for another runtime, use the methods of [`Runtime`].
+//! `docs/MONITORING.md` lists the metrics.
 
 mod encode;
 mod health;

@@ -23,18 +23,18 @@ use super::Health;
 use crate::descriptors::{self, NotInherited};
 use crate::runtime::Runtime;
 
-/// A further connection ends the oldest one, so that a probe never waits for a place.
+/// At this limit, a new connection replaces the oldest connection, so that a health probe never has to wait.
 const MOST_CONNECTIONS: usize = 64;
 /// A connection on which no request arrives for this time is closed.
 const IDLE: Duration = Duration::from_secs(10);
-/// A connection ends after this time in any case, so that a slow reader does not keep its place.
+/// Every connection is closed after this time, so that a slow reader cannot occupy a connection slot forever.
 const LONGEST: Duration = Duration::from_secs(60);
 /// The pause after a failed accept, usually for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves `GET /metrics`, `/healthz` and `/readyz` on a thread of its own until it is dropped.
 ///
-/// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also while its set cannot count on it
+/// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also answers 503 while a set cannot count on its replica
 /// ([`Health`]). The text says why. There is no authentication: use a loopback address or a protected network.
 #[derive(Debug)]
 pub struct Server {
@@ -91,7 +91,7 @@ impl Server {
         Server::serve(Site::Replicas(replicas.clone()), address)
     }
 
-    /// For the tool: a server with the same limits, whose pages come from a function of the path.
+    /// For the `rsl` tool: a server with the same limits, whose pages come from a function of the path.
     ///
     /// # Errors
     /// Like [`start`](Self::start).
@@ -118,7 +118,7 @@ impl Server {
         let (stop, stopped) = oneshot::channel();
         let serve = move || {
             runtime.spawn(accept(listener, site));
-            // An error is the end as well. It cancels the tasks.
+            // An error means that the sender was dropped, which also stops the server. Dropping the runtime then cancels the tasks.
             let _ = runtime.block_on(stopped);
             drop(not_inherited);
         };
@@ -126,7 +126,7 @@ impl Server {
         Ok(Server { address, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// The address that it listens on.
+    /// The address that the server listens on.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
@@ -137,7 +137,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic was reported by the thread itself.
+            // If the thread has panicked, it has already reported the panic.
             let _ = thread.join();
         }
     }
@@ -171,7 +171,7 @@ async fn accept(listener: TcpListener, site: Site) {
             let _ = tokio::time::timeout(LONGEST, answers).await;
         });
         open.push_back(task.abort_handle());
-        // The connections so far get their turn before a burst of others can end them.
+        // Let the accepted connections run before a burst of new connections can evict them.
         tokio::task::yield_now().await;
     }
 }
@@ -206,7 +206,7 @@ async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full
             )
         },
         "/readyz" => |replicas| verdict(&replicas.health().not_ready),
-        // It waits for no loop and no disk.
+        // This check waits neither for an event loop nor for a disk.
         "/healthz" => {
             return Ok(verdict(&Health::of(&replicas.0.replicas.read_within(Duration::ZERO)).faults));
         }

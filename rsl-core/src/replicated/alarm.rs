@@ -28,7 +28,7 @@ impl AlarmTimer {
         }
     }
 
-    /// This member has become the leader.
+    /// Wakes the alarm thread when this member has become the leader.
     pub(super) fn wake(&self) {
         drop(self.setting.lock());
         self.changed.notify_one();
@@ -54,7 +54,7 @@ impl AlarmTimer {
             };
             let (request, sleep) = setting.alarm.poll(now, replica.is_primary());
             if let Some(request) = request {
-                // Whatever refuses it, the next try follows.
+                // A refusal can be ignored, because the alarm tries again later.
                 let _ = replica.replicate(request, Cookie::NONE, Grouping::Batched);
             }
             self.changed.wait_for(&mut setting, sleep);

@@ -9,20 +9,21 @@ use super::{Replicable, Replicated, RequestId, WriteError};
 use crate::node::replicated::{Failure, Kind, Next};
 use crate::replica::{Refused, timer};
 
-/// Only the replica can tell that no leader has taken a write. After the timeout it gets this long to say so.
+/// Only the replica can tell that no leader has taken a write. After the write's timeout, the caller waits this much longer for that
+/// answer.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause between two polls of a replica that restores its state.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), at any member. The command goes to the leader over the set's own connections, and waits through
-    /// elections. It is applied once at most, and the answer comes when this member has applied it: even
-    /// [`read_local`](Self::read_local) sees it then. All members must run this release or a later one. The call ends a quarter of
-    /// a second after `timeout` at the latest, whatever it waits for.
+    /// elections. It is applied once at most, and the answer comes when this member has applied it: even [`read_local`](Self::read_local)
+    /// then sees its effect. All members must run this release or a later one. The call ends a quarter of a second after `timeout` at the
+    /// latest, whatever it waits for.
     ///
     /// # Errors
-    /// [`WriteError::NotTaken`] and [`WriteError::Busy`]: it is never applied. [`WriteError::Unknown`]: the time was over while a
-    /// leader had it or before this member had applied it, or that leader has failed after proposing it.
+    /// After [`WriteError::NotTaken`] and [`WriteError::Busy`], the command is never applied. [`WriteError::Unknown`] means that the
+    /// timeout expired while a leader had the command or before this member had applied it, or that the leader failed after proposing it.
     pub async fn write_anywhere(
         &self,
         command: &A::Command,
@@ -35,7 +36,7 @@ impl<A: Replicable> Replicated<A> {
     /// failure of a leader only delays it.
     ///
     /// # Errors
-    /// Those of both.
+    /// The errors of `write_once` and of `write_anywhere`.
     pub async fn write_once_anywhere(
         &self,
         id: RequestId,
@@ -59,7 +60,8 @@ impl<A: Replicable> Replicated<A> {
             let (call, run) =
                 (machine.calls.begin_until(until + REFUSAL_TIMEOUT), machine.progress.borrow().run);
             let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
-            // A replica that restores its state would hold the request for that long, and nobody could say that it was not taken.
+            // A replica that is restoring its state would hold the request until the restore ends. The call could then not report
+            // `NotTaken`.
             let is_restoring = self.0.replica.shared().is_starting();
             let submitted = if is_restoring || machine.is_closing() {
                 Err(Refused::ShuttingDown)
@@ -84,7 +86,7 @@ impl<A: Replicable> Replicated<A> {
                     let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);
                     let poll_at =
                         if is_restoring { until.min(Instant::now() + RESTORE_POLL_INTERVAL) } else { until };
-                    // Rare waits are boxed, or every call would carry their room through the caches.
+                    // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes processor cache.
                     Box::pin(before(poll_at, next_run)).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }

@@ -13,26 +13,26 @@ pub trait Application: Send + Sync + 'static {
     /// What a write returns.
     type Answer: Codec;
 
-    /// Applies a command. A panic ends every member, again at each start, until the service is mended or an operator has the command
-    /// skipped. An invalid command needs an answer that says so. [`Applying::current`](super::Applying::current) has the position,
+    /// Applies a command. A panic stops every member, and recurs at each restart, until the service is fixed or an operator makes the set
+    /// skip the command. An invalid command needs an answer that says so. [`Applying::current`](super::Applying::current) has the position,
     /// the time and the version.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
 
     /// Writes the state to a checkpoint. No command is applied meanwhile, but reads are answered.
     ///
     /// # Errors
-    /// Then there is no checkpoint, and the replica tries again later.
+    /// After an error there is no new checkpoint, and the replica tries again later.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
 
-    /// Reads what [`save`](Self::save) has written into an application that was just created. The member also calls it to prove each
-    /// checkpoint that it has saved, and then drops that object.
+    /// Reads what [`save`](Self::save) has written into an application that was just created. The member also calls `load` on a temporary
+    /// application, to verify each checkpoint that it has saved.
     ///
     /// # Errors
-    /// Then an older checkpoint is loaded.
+    /// After an error, an older checkpoint is loaded.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
 
-    /// Hands out the present state, for instance a clone, to be written like [`save`](Self::save) on another thread. Commands are
-    /// applied meanwhile. Without it, a member that saves applies nothing and cannot lead.
+    /// Hands out the present state, for instance a clone, to be written like [`save`](Self::save) on another thread. Commands are applied
+    /// meanwhile. Without a snapshot, a member applies nothing and cannot lead while it saves.
     fn snapshot(&self) -> Option<Snapshot> {
         None
     }
@@ -48,13 +48,13 @@ pub trait Application: Send + Sync + 'static {
         None
     }
 
-    /// The version of this build of the service. Raise it with each change of what commands do, answer or look like. The version of
-    /// the set begins at 0, and rises when all members have a higher one. A member with a lower one cannot run from then on.
+    /// The version of this build of the service. Raise it with each change of what commands do, answer or look like. The version of the set
+    /// begins at 0, and rises when all members have a higher version. From then on, a member with a lower version cannot run.
     fn service_version(&self) -> u32 {
         0
     }
 
-    /// The version of the set that a command needs. Before the set has it, a write of the command fails with
+    /// The version of the set that a command needs. Until the set reaches that version, a write of the command fails with
     /// [`WriteError::TooEarly`](super::WriteError::TooEarly).
     fn required_version(command: &Self::Command) -> u32
     where
@@ -64,13 +64,14 @@ pub trait Application: Send + Sync + 'static {
         0
     }
 
-    /// Tells the version of the set, after a load and before each batch of commands. An old command must keep its old meaning until the
-    /// version is that of the change, because the other members and the log have that meaning.
+    /// Tells the application the version of the set, after a load and before each batch of commands. An existing command must keep its old
+    /// meaning until the set reaches the version that changes it, because the other members and the log rely on the old meaning.
     fn use_set_version(&mut self, version: u32) {
         let _ = version;
     }
 
-    /// Why a state helper can never load this type. It is asked of the first object, before any command.
+    /// The reason, if any, why a state helper such as `json_state!` can never load this type. The library calls this on the first
+    /// application object, before any command.
     #[doc(hidden)]
     fn flaw_of_type(&self) -> Option<String> {
         None
@@ -79,30 +80,31 @@ pub trait Application: Send + Sync + 'static {
 
 /// An [`Application`] with a clock that all members agree on.
 pub trait Timed {
-    /// Tells the time of the commands that follow, of which there may be none. It is the latest time at which a member has submitted
-    /// a request so far, by the clocks of a majority. It never goes back, unless an operator resets it.
+    /// Tells the application the time of the commands that follow, of which there may be none. It is the latest time at which a member has
+    /// submitted a request so far, by the clocks of a majority. It never goes back, unless an operator resets it.
     fn advance(&mut self, now: SystemTime);
 
-    /// When [`advance`](Self::advance) should be called next at the latest, for instance to end a lease. It is asked after each batch
-    /// of commands. Without a leader the call comes late.
+    /// When [`advance`](Self::advance) should be called next at the latest, for instance to end a lease. The library calls `alarm` after
+    /// each batch of commands. Without a leader the call of `advance` comes late.
     fn alarm(&self) -> Option<SystemTime>;
 }
 
-/// A state that can be compared with those of the other members. One that contradicts a digest in the log stops serving.
+/// A state that can be compared with the states of the other members. A member stops serving if its state contradicts a digest in the log.
 pub trait StateDigest {
-    /// A hash of all that the commands have made of the state, and of nothing else: not of the order of a `HashMap`, of the layout of
-    /// a file, or of the [`Notes`](super::Notes). The log keeps it, and later builds must compute the same one for the same
-    /// commands, unless the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may change with the compiler.
+    /// A hash of everything that the commands have changed in the state. It must depend on nothing else, such as the order of a `HashMap`,
+    /// the layout of a file, or the [`Notes`](super::Notes). The log stores the digest, and later builds must compute the same digest for
+    /// the same commands, unless the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may change with the
+    /// compiler.
     ///
-    /// It is taken every two seconds while there are writes, or so rarely that it takes a hundredth of the time. No command is applied
-    /// meanwhile, so a large state should keep it up to date in `apply`. Never save such a running digest: let `load` compute it again from
-    /// the loaded data, or the proof of a checkpoint cannot notice what `save` has lost.
+    /// The digest is computed every two seconds while there are writes, or so rarely that it takes a hundredth of the time. No command is
+    /// applied meanwhile, so a large state should keep its digest up to date in `apply`. Never save such a running digest: let `load`
+    /// compute it again from the loaded data, or the verification of a checkpoint cannot notice what `save` has lost.
     ///
     /// # Errors
-    /// Then this digest is left out, and the member continues.
+    /// After an error, this digest is left out, and the member continues.
     fn digest(&self) -> StoreResult<u64>;
 
-    /// Which of the library's own ways to compute a digest this is. 0 for a digest of the service.
+    /// Identifies which of the library's digest algorithms is used. 0 if the service computes the digest itself.
     #[doc(hidden)]
     fn scheme(&self) -> u32 {
         0

@@ -23,13 +23,13 @@ use crate::replica::{
 use crate::storage::tools::member_directory;
 use crate::types::{Decree, MemberId};
 
-/// The pause between two questions whether a checkpoint has arrived.
+/// The pause between two checks of whether a checkpoint has arrived.
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<A: Replicable> Replicated<A> {
-    /// Takes a checkpoint of the present state and returns its file. The others save it and the leader copies it from them, so
-    /// that it can execute requests meanwhile. Only the leader can do this. While the disks fail, the replicas try again, and the
-    /// call waits. The file of a state on disk only points to that state.
+    /// Takes a checkpoint of the present state and returns its file. The other members save the checkpoint and the leader copies it from
+    /// them, so that the leader can execute requests meanwhile. Only the leader can make this call. While the disks fail, the replicas try
+    /// again, and the call waits. The file of a state on disk only points to that state.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and [`WriteError::Unproven`] when the application fails to save its state or to load it again.
@@ -38,7 +38,7 @@ impl<A: Replicable> Replicated<A> {
         else {
             unreachable!("only commands have an answer")
         };
-        // Dropped with this future.
+        // `_caller` is dropped with this future, which stops the watching thread.
         let (_caller, waits) = mpsc::channel();
         let (replica, (fails, mut failure)) = (self.0.replica.clone(), oneshot::channel());
         let watch = move || watch_checkpoint(&replica, decree, &waits).map(|why| fails.send(why));
@@ -62,9 +62,9 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is
-    /// replaced only when the new one is complete, verified and durable, so its directory needs room for both. A state on disk is
-    /// written from its snapshot, at any member. Only its owner can read a new backup.
+    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is replaced
+    /// only when the new one is complete, verified and durable, so its directory needs room for both. A state on disk is written from its
+    /// snapshot, at any member. Only the owner of the new backup file can read it.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and when the file cannot be written.
@@ -92,8 +92,8 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Has the leader copy a checkpoint of `decree` for as long as the caller waits. The engine forgets the request when any copy ends,
-/// also one that has failed or has brought an older checkpoint. Returns the reason if the application cannot save one.
+/// Keeps asking the leader to copy a checkpoint of `decree` while the caller waits. The engine forgets the request whenever a copy ends,
+/// even if the copy failed or brought an older checkpoint. Returns the reason if the application cannot save a checkpoint.
 fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
     while waits.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;
@@ -130,11 +130,11 @@ pub fn restore_backup(
     restore_backup_with_token(backup, directory, id, members, "")
 }
 
-/// Like [`restore_backup`]. The token is any text, the same for all members. It tells this set from an earlier one that was restored
-/// from the same backup.
+/// Like [`restore_backup`]. The token is any text, the same for all members. It distinguishes this set from an earlier set that was
+/// restored from the same backup.
 ///
 /// # Errors
-/// The same.
+/// Like [`restore_backup`].
 pub fn restore_backup_with_token(
     backup: &Path,
     directory: &Path,
@@ -145,14 +145,15 @@ pub fn restore_backup_with_token(
     restore_with_token(backup, &member_directory(directory, id)?, member_set(members), token).map(drop)
 }
 
-/// Like [`restore_backup_with_token`], and the new set also has the commands after the backup, up to a cut. That undoes a wrong
-/// command, and everything after it. `logs` is the member directory of an old member, or a copy of it, and is only read.
+/// Like [`restore_backup_with_token`], and the new set also has the commands after the backup, up to the cut that `until` names. That
+/// undoes a wrong command, and everything after it. `logs` is the member directory of an old member, or a copy of it, and is only read.
 ///
-/// Returns the first position that is left out. Members form one set if that is the same for all, whichever old member their logs
-/// come from. With [`Until::End`] it may differ, so restore the other members up to the position of the first.
+/// Returns the first position that is left out. The restored members form one set if this position is the same for all of them, whichever
+/// old member their logs come from. With [`Until::End`] the position may differ, so restore the other members up to the position that the
+/// first restore returned.
 ///
 /// # Errors
-/// The same, and [`BackupError::Logs`] when the logs do not lead from the backup to the cut.
+/// Like [`restore_backup`], and [`BackupError::Logs`] when the logs do not lead from the backup to the cut.
 pub fn restore_backup_until(
     backup: &Path,
     logs: &Path,

@@ -10,8 +10,8 @@ use super::state::Typed;
 use super::{Codec, Notes, Position};
 use crate::node::replicated as untyped;
 
-/// Commands that are applied together, at the same time and in the same batches at every member. There are none if the batch only
-/// brings its time.
+/// Commands that are applied together, at the same time and in the same batches at every member. A batch that only advances the time has no
+/// commands.
 pub struct Batch<'a, Command, Answer> {
     pub(super) untyped: untyped::Batch<'a, Typed<Answer>>,
     pub(super) command: PhantomData<Command>,
@@ -30,7 +30,7 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
         self.untyped.version()
     }
 
-    /// The time that all members agree on. It is the latest at which a member has submitted a request so far, by the clocks of a
+    /// The time that all members agree on. It is the latest time at which a member has submitted a request so far, by the clocks of a
     /// majority. It never goes back, unless an operator resets it.
     #[must_use]
     pub fn time(&self) -> SystemTime {
@@ -40,7 +40,7 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
     /// Calls `apply` for each command. Returns what has to be stored in the same transaction.
     ///
     /// # Errors
-    /// The first one of `apply`.
+    /// The first error that `apply` returns.
     pub fn run<E>(self, mut apply: impl FnMut(Command, Position) -> Result<Answer, E>) -> Result<Notes, E> {
         let decode = if self.untyped.is_trusted() { decode } else { decode_whole };
         self.run_bytes(|command, at| apply(decode(command), at))
@@ -65,9 +65,9 @@ impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Applying {
-    /// Its place in the history.
+    /// The position of the command in the log.
     pub position: Position,
-    /// The time of its batch. It advances with each command only if the application is [`Timed`](super::Timed) or on disk.
+    /// The time of the command's batch. It advances with each command only if the application is [`Timed`](super::Timed) or on disk.
     pub time: SystemTime,
     /// The [version](super::Application::service_version) of the set.
     pub version: u32,
@@ -78,14 +78,14 @@ thread_local! {
 }
 
 impl Applying {
-    /// That of the command which this thread applies. `None` outside of [`apply`](super::Application::apply).
+    /// Describes the command that this thread is applying. `None` outside of [`apply`](super::Application::apply).
     #[must_use]
     pub fn current() -> Option<Applying> {
         APPLYING.get()
     }
 }
 
-/// Puts back what the thread had before a batch, also after a panic.
+/// Restores the value that `APPLYING` had before a batch, even after a panic.
 struct Outer(Option<Applying>);
 
 impl Drop for Outer {

@@ -23,7 +23,7 @@ pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service
 /// Makes an empty state in memory.
 pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
-/// Starts a member with either kind of state. One in memory comes with `create`.
+/// Starts a member whose state is in memory or on disk. A state in memory needs `create`.
 ///
 /// # Errors
 /// Like [`Replicated::start`].
@@ -37,7 +37,7 @@ pub async fn start<A: Replicable>(
     Replicated::launch(settings, move |memory| Machine::new(first, create, memory)).await
 }
 
-/// Marks the log entries of the replica with this number, in the field `log` of their span.
+/// Marks the diagnostic log messages of the replica with this number, in the field `log` of their span.
 #[must_use]
 pub fn with_log(settings: Settings, log: u32) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
@@ -58,7 +58,7 @@ pub const fn is_trusted<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> 
 /// Like [`Batch::run`], without decoding the commands.
 ///
 /// # Errors
-/// The first one of `apply`.
+/// The first error that `apply` returns.
 pub fn run<Command, Answer: Codec, E>(
     batch: Batch<'_, Command, Answer>,
     apply: impl FnMut(&[u8], Position) -> Result<Answer, E>,
@@ -78,10 +78,10 @@ pub fn key<A: Replicable>(
     member.key(key, retention)
 }
 
-/// The second half.
+/// The second half of [`Replicated::write_with_key`]: writes the command with the result of [`key`].
 ///
 /// # Errors
-/// The same.
+/// Like [`Replicated::write_with_key`].
 pub async fn write_with_key<A: Replicable>(
     member: &Replicated<A>,
     key: Key,
@@ -94,7 +94,7 @@ pub async fn write_with_key<A: Replicable>(
 /// Like [`Stream::next`], with the encoded answer.
 ///
 /// # Errors
-/// The same.
+/// Like [`Stream::next`].
 pub async fn next<A: Replicable>(
     stream: &mut Stream<A>,
 ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
@@ -107,13 +107,13 @@ pub fn named_position<A: Replicable>(stream: &Stream<A>) -> Position {
     stream.named_position()
 }
 
-/// Whether a stream that has no command fails with [`StreamError::TimedOut`].
+/// Whether the member is cut off from its set. A stream without a next command then fails with [`StreamError::TimedOut`].
 #[must_use]
 pub fn is_cut_off<A: Replicable>(member: &Replicated<A>) -> bool {
     member.0.machine.freshness.is_cut_off()
 }
 
-/// Whether a [subscription](Replicated::subscribe) can continue at this position, as far as it is not too old.
+/// Whether a [subscription](Replicated::subscribe) can continue at this position, provided that the position is not too old.
 ///
 /// # Errors
 /// Like [`Replicated::read`].
@@ -124,7 +124,7 @@ pub async fn has_reached<A: Replicable>(
     member.has_reached(position).await
 }
 
-/// Like [`Replicated::watch`], for a caller that borrows only for a moment.
+/// Like [`Replicated::watch`], for a caller that borrows the value only for a moment.
 #[must_use]
 pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progress> {
     member.progress()
@@ -133,7 +133,7 @@ pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progre
 /// Like [`Replicated::read`], with the position from which a stream continues that state.
 ///
 /// # Errors
-/// The same.
+/// Like [`Replicated::read`].
 pub async fn read<A: Replicable, R>(
     member: &Replicated<A>,
     read: impl FnOnce(&A) -> R,
@@ -141,7 +141,7 @@ pub async fn read<A: Replicable, R>(
     member.read_state(|state| (read(&state.application().0), state.next_position())).await
 }
 
-/// What the writes of a member may take. A binding asks it before it copies a command.
+/// The memory budget for the writes of a member. A binding checks the budget before it copies a command.
 #[must_use]
 pub fn budget<A: Replicable>(member: &Replicated<A>) -> &Budget {
     &member.0.budget

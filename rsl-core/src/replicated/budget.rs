@@ -1,4 +1,4 @@
-//! Holds the writes of a member to its `queue_limit`.
+//! Keeps the total size of a member's pending writes within its `queue_limit`.
 //!
 //! The replica counts a request only while it is queued. A call holds its command for longer: while it waits for a version, the clocks or
 //! a restart, and until its caller takes the answer. So each call is counted from its beginning to its end, before anything is copied.
@@ -10,7 +10,7 @@ use super::request::too_large;
 use super::{Codec, WriteError};
 use crate::node::RequestQueue;
 
-/// The bytes that the open writes of a member may take.
+/// The number of bytes that the pending writes of a member may occupy.
 #[derive(Debug)]
 pub struct Budget {
     taken: AtomicU64,
@@ -18,7 +18,7 @@ pub struct Budget {
     longest_command: u64,
 }
 
-/// The part of one call, which it returns when it is dropped.
+/// The bytes that one call has reserved. Dropping the share returns them to the budget.
 #[derive(Debug)]
 #[must_use]
 pub(super) struct Share<'a>(&'a Budget, u64);
@@ -48,13 +48,14 @@ impl Budget {
         Budget { taken: AtomicU64::new(0), limit, longest_command }
     }
 
-    /// The most that one call may count. Without other calls, it may exceed the limit as far as one long command does.
+    /// The most bytes that one call may reserve. If no other call is pending, a call may exceed the limit, up to the size of the longest
+    /// allowed command.
     #[must_use]
     pub fn largest_call(&self) -> u64 {
         self.limit.max(RequestQueue::size_of(self.longest_command))
     }
 
-    /// What a call with commands of these lengths counts.
+    /// The bytes that a call has to reserve for commands of these lengths.
     fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<u64, WriteError> {
         let (mut size, most) = (0, self.largest_call());
         for length in lengths {
@@ -77,16 +78,16 @@ impl Budget {
         Some(taken + size).filter(|sum| taken == 0 || *sum <= self.limit)
     }
 
-    /// Whether a call with commands of these lengths would get its share now.
+    /// Checks whether a call with commands of these lengths would fit into the budget now.
     ///
     /// # Errors
-    /// [`WriteError::Busy`], or [`WriteError::Invalid`] if it never would.
+    /// [`WriteError::Busy`], or [`WriteError::Invalid`] if the call can never fit.
     pub fn check(&self, lengths: impl IntoIterator<Item = u64>) -> Result<(), WriteError> {
         let size = self.size_of(lengths.into_iter().map(Ok))?;
         self.after(self.taken.load(Ordering::Relaxed), size).map(drop).ok_or(WriteError::Busy)
     }
 
-    /// Takes the share of a call with these commands.
+    /// Reserves the bytes for a call with these commands.
     pub(super) fn take<'a, C: Codec>(
         &self,
         commands: impl IntoIterator<Item = &'a C>,

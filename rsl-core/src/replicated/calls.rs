@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::replica::timer::Timer;
 
-/// The shortest time between two searches for calls whose time is over.
+/// The shortest time between two searches for calls that have timed out.
 const SWEEP: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub(super) struct Calls<T>(Mutex<Table<T>>);
 #[derive(Debug)]
 struct Table<T> {
     calls: Slab<Call<T>>,
-    /// No call's time is over before this one is due. One timer for all keeps a call cheap.
+    /// No call times out before this timer is due. Sharing one timer keeps each call cheap.
     timer: Option<Timer>,
-    /// Whether other calls were waiting when the last one with a time limit began.
+    /// Whether other calls were waiting when the last call with a time limit began.
     has_had_company: bool,
 }
 
@@ -51,7 +51,7 @@ impl<T> Default for Calls<T> {
 }
 
 impl<T: Send + 'static> Calls<T> {
-    /// Like [`begin`](Self::begin), for [`Answer::in_time`].
+    /// Like [`begin`](Self::begin), with a deadline for [`Answer::in_time`].
     pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> Answer<'_, T> {
         let mut table = self.0.lock();
         if table.timer.as_ref().is_none_or(|timer| until < timer.at()) {
@@ -68,7 +68,7 @@ impl<T: Send + 'static> Calls<T> {
         Timer::start(at, move || calls.upgrade().into_iter().for_each(|calls| calls.sweep()))
     }
 
-    /// Wakes the callers whose time is over.
+    /// Wakes the callers whose deadline has passed.
     fn sweep(self: &Arc<Self>) {
         let (mut table, now, mut callers) = (self.0.lock(), Instant::now(), Vec::new());
         let mut next: Option<Instant> = None;
@@ -90,7 +90,7 @@ impl<T: Send + 'static> Calls<T> {
 }
 
 impl<T> Calls<T> {
-    /// Begins a call. Its request gets the number.
+    /// Begins a call. The caller attaches the number of the call to its request.
     pub(super) fn begin(&self) -> Answer<'_, T> {
         let number = self.0.lock().calls.insert(Call::Waiting(None, Limit::None));
         Answer { number, calls: self, is_alone: false, has_ended: false }
@@ -158,18 +158,18 @@ impl<T> Answer<'_, T> {
         self.number
     }
 
-    /// Whether no other call was waiting when this one and the one before it began.
+    /// Whether no other call was waiting, both when this call began and when the previous call began.
     pub(super) const fn is_alone(&self) -> bool {
         self.is_alone
     }
 
-    /// There is no request: nothing will end the call.
+    /// Removes a call whose request was not submitted, because nothing else would end that call.
     pub(super) fn withdraw(mut self) {
         self.calls.0.lock().calls.remove(self.number);
         self.has_ended = true;
     }
 
-    /// The answer, unless the time of the call is over first. Its request continues then.
+    /// Waits for the answer. Returns `None` if the call times out first, in which case its request continues.
     pub(super) async fn in_time(mut self) -> Option<T> {
         std::future::poll_fn(|context| self.poll_in_time(context)).await
     }
@@ -199,7 +199,7 @@ impl<T> Future for Answer<'_, T> {
     }
 }
 
-/// What `future` returns, unless `until` comes first.
+/// Awaits `future`. Returns `None` if the deadline `until` passes first.
 pub(super) async fn before<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
     let (ring, mut rung) = oneshot::channel::<()>();
     let (_timer, mut future) = (Timer::start(until, move || drop(ring)), std::pin::pin!(future));
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(calls.len(), 0);
     }
 
-    /// An earlier limit after a later one counts too, and a late answer leaves nothing.
+    /// A call times out on time even if an older call has a later deadline. A late answer leaves no entry in the table.
     #[tokio::test]
     async fn each_call_has_its_own_time() {
         let (calls, after) =

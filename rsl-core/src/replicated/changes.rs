@@ -1,4 +1,4 @@
-//! Changes of the members. The calls only hand a wish to the node, and watch it.
+//! Changes of the members. Each call only hands the requested change (a `Wish`) to the node, and watches its progress.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,9 +16,9 @@ use crate::types::{MemberId, MemberSet};
 use crate::wire::Obstacle;
 use crate::wire::admin::Edit;
 
-/// The pause between two questions to a new member.
+/// The pause between two attempts to reach a new member.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a member to add may take to answer, and an election to end.
+/// How long to wait for a new member to answer, or for an election to end.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member that catches up may be silent. It answers nobody while it loads its state.
 const LOADING: Duration = Duration::from_secs(600);
@@ -26,12 +26,13 @@ const LOADING: Duration = Duration::from_secs(600);
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl<A: Replicable> Replicated<A> {
-    /// Makes these the members, and waits until they are. Call it at any member. New replicas have started with
-    /// [`Settings::joining`](super::Settings::joining). They follow without a vote until they are up to date. Then one change gives
-    /// them their votes and removes the others. A step that would cost the working majority waits.
+    /// Changes the members of the set to `members`, and waits until the change is complete. Call it at any member. New replicas must have
+    /// been started with [`Settings::joining`](super::Settings::joining). They follow without a vote until they are up to date. Then one
+    /// change gives them their votes and removes the others. A step is postponed while it would leave the set without a working majority.
     ///
-    /// The set continues after a fail-over, and also if you drop the future. A later call replaces the list, and
-    /// [`cancel_member_change`](Self::cancel_member_change) ends it. So does a list of exactly the voters from before it.
+    /// The set continues the change after a fail-over, and also if you drop the future. A later call replaces the list, and
+    /// [`cancel_member_change`](Self::cancel_member_change) cancels the change. A call that lists exactly the voters from before the change
+    /// cancels it too.
     ///
     /// The list may have 64 members. A known id at another address is a move: that member has to answer there with its own directory.
     ///
@@ -43,7 +44,8 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Adds a member as [`set_members`](Self::set_members) does, and waits until it is up to date. It has no vote until then, so that it
-    /// cannot stop the set; one that is [`non_voting`](Member::non_voting) stays so. Another call continues where one has ended.
+    /// cannot stop the set; a [`non_voting`](Member::non_voting) member gets no vote even then. A repeated call resumes an interrupted
+    /// change.
     ///
     /// # Errors
     /// Like `set_members`, and when there is such a member already.
@@ -59,7 +61,7 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Promote(id), Vec::new()).await
     }
 
-    /// Removes a member. Its replica stays inactive until it is ended. A leader hands over first.
+    /// Removes a member. Its replica stays inactive until it is ended. If the member is the leader, it hands over its leadership first.
     ///
     /// # Errors
     /// Like [`set_members`](Self::set_members), and when there is no such member or no majority of the others works.
@@ -67,16 +69,16 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Remove(id), Vec::new()).await
     }
 
-    /// Ends an unfinished change of the members, and waits until the set has the members from before it. Members that it has moved keep
-    /// their new addresses.
+    /// Cancels an unfinished change of the members, and waits until the set has its previous members again. Members that the change has
+    /// moved keep their new addresses.
     ///
     /// # Errors
-    /// When no change is unfinished, also because it has just ended, or when the set has no leader.
+    /// When no change is in progress (it may have just finished), or when the set has no leader.
     pub async fn cancel_member_change(&self) -> Result<(), ChangeError> {
         self.wish(Edit::Cancel, Vec::new()).await
     }
 
-    /// Hands the leadership to a voting member, when called on the leader or on that member. Returns whether it leads within ten
+    /// Hands the leadership to a voting member, when called on the leader or on that member. Returns whether that member leads within ten
     /// seconds.
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
         let member = self.clone();
@@ -99,12 +101,12 @@ impl<A: Replicable> Replicated<A> {
         blocking(transfer).await.unwrap_or(false)
     }
 
-    /// `given` have the client addresses that the list of members is to store.
+    /// Requests a change of the members, and waits for it. `given` supplies the client addresses to store in the list of members.
     async fn wish(&self, edit: Edit, given: Vec<Member>) -> Result<(), ChangeError> {
         self.wish_with(edit, given, LOADING).await
     }
 
-    /// Gives up when a member that the wish waits for has not answered for `silence`. The set keeps the wish.
+    /// Like `wish`, but gives up when a member that has to catch up has not answered for `silence`. The set keeps the requested change.
     pub(super) async fn wish_with(
         &self,
         edit: Edit,
@@ -126,7 +128,7 @@ impl<A: Replicable> Replicated<A> {
                 watch,
             };
             match replica.wish(wish) {
-                // Its process may have been started a moment ago.
+                // The process of the new member may have only just started, so try again.
                 Err(ChangeRefused::Newcomers(absent))
                     if absent.iter().all(|(_, why)| *why == Absence::Silent)
                         && asked.elapsed() < STEP_TIMEOUT
@@ -177,8 +179,8 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Sends the state in which a wish ends, or in which it has had no primary for too long. It names the members that catch up once in
-/// each `period`.
+/// Returns a callback that watches a requested change of the members. The callback sends the state when the change ends, or when the set
+/// has had no primary for too long. Once in each `period`, it also reports the members that are catching up.
 fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&WishState) -> bool + Send {
     let mut last = None::<(WishState, Instant)>;
     move |state| {
@@ -187,7 +189,7 @@ fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&Wis
         let (is_sent, is_over) = match state {
             WishState::Offered(obstacle) | WishState::Recorded(obstacle) => match obstacle {
                 Obstacle::NoPrimary => (lasted >= 3 * STEP_TIMEOUT, lasted >= 3 * STEP_TIMEOUT),
-                // The channel's last place is for the end.
+                // The last slot of the channel is reserved for the final state.
                 Obstacle::CatchUp(_) => (lasted >= period && sender.capacity() > 1, false),
                 _ => (false, false),
             },

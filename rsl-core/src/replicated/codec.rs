@@ -10,23 +10,24 @@ pub trait Codec: Sized + Send + 'static {
     /// Writes the bytes of the value.
     ///
     /// # Errors
-    /// When the value has no such form. A command is not replicated then.
+    /// When the value cannot be encoded. Such a command is not replicated.
     fn encode(&self, into: &mut dyn Write) -> io::Result<()>;
 
     /// Reads the value from exactly these bytes.
     ///
     /// # Errors
-    /// When they are none. Then the command is not replicated. A replica with another version of the service that cannot read it
-    /// ends, because the others have applied it. So fail rather than ignore a part: this member would continue with another state.
+    /// When the bytes are not a valid value. Such a command is not replicated. If a replica with another version of the service cannot read
+    /// a committed command, it stops, because the other members have applied that command. Fail rather than ignore a part of a command, or
+    /// this member would continue with a different state.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 
-    /// Checks that these bytes give a new command back. Returns what follows them in the log.
+    /// Checks that `bytes` decode to this new command again. Returns the suffix (the seal) to append to them in the log.
     #[doc(hidden)]
     fn seal(&self, bytes: &[u8], _wants_seal: bool) -> io::Result<&'static [u8]> {
         Self::decode(bytes).map(|_| &[][..])
     }
 
-    /// Checks that a command of the log has all that was in its bytes.
+    /// Checks that decoding a command from the log has dropped nothing that was in its bytes.
     #[doc(hidden)]
     fn check_whole(&self, _bytes: &[u8]) -> io::Result<()> {
         Ok(())
@@ -104,8 +105,8 @@ impl<T: Codec> Codec for Option<T> {
 /// crate needs `serde_json`.
 ///
 /// A write is refused if its command would come back as another value, as an infinite number does. If the service declares no
-/// [versions](crate::replicated::Application::service_version), a member ends at a new command with a field that its type would ignore,
-/// unless that is `null`.
+/// [versions](crate::replicated::Application::service_version), a member stops at a new command with a field that its type would ignore,
+/// unless the field is `null`.
 #[macro_export]
 macro_rules! json_codec {
     ($($type:ty),+ $(,)?) => {$(
@@ -134,9 +135,9 @@ macro_rules! json_codec {
 /// Writes `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it into the state's
 /// `impl Application`, with the name of the type. The calling crate needs `serde_json`.
 ///
-/// The state is saved as JSON, or as CBOR if JSON would not give it back. It may be nested 4,096 levels deep. The digest is the same in
-/// every process. It ignores the order of maps and sets, and fields that are zero, empty or `None`. So a later build can add such a field,
-/// with `#[serde(default)]`. A field with `#[serde(skip)]` is neither saved nor checked, and keeps what the factory has given it.
+/// The state is saved as JSON, or as CBOR if JSON would not restore it exactly. It may be nested 4,096 levels deep. The digest is the same
+/// in every process. It ignores the order of maps and sets, and fields that are zero, empty or `None`. So a later build can add such a
+/// field, with `#[serde(default)]`. A field with `#[serde(skip)]` is neither saved nor checked, and keeps what the factory has given it.
 /// `docs/TYPES.md` lists the types and their changes.
 #[macro_export]
 macro_rules! json_state {

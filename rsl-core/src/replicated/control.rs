@@ -1,12 +1,12 @@
-//! The replica below the application.
+//! Access to the replica that underlies a `Replicated`.
 
 use std::time::Duration;
 
 use crate::replica::{PeerHealth, Replica, Stats, Status};
 use crate::types::SetId;
 
-/// Status, counters and settings of the replica. It takes no requests: those of a [`Replicated`](super::Replicated) have a form
-/// that every member must be able to read.
+/// Status, counters and settings of the replica. This handle accepts no requests, because the requests of a
+/// [`Replicated`](super::Replicated) have a form that every member must be able to read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaControl<'a>(pub(super) &'a Replica);
 

@@ -12,7 +12,8 @@ pub enum WriteError {
     /// This member does not lead the set. Nothing was executed. Write to the leader, or try again when there is one.
     #[error("not the leader{}", named(.0))]
     NotLeader(Option<Leader>),
-    /// No leader has taken the command in time, or this member still copies its state or hears too few clocks. Nothing was executed.
+    /// No leader has taken the command in time, or this member is still copying its state, or knows the clocks of too few members. Nothing
+    /// was executed.
     #[error("no leader has taken the command")]
     NotTaken,
     /// Too many requests wait. Nothing was executed.
@@ -33,15 +34,15 @@ pub enum WriteError {
     /// The replica has ended, or is being shut down. Nothing was executed.
     #[error("the replica has ended")]
     Stopped,
-    /// The leadership was lost meanwhile, or the time is over. The command may have been executed, or may still be. A client that numbers its
-    /// requests can repeat this one.
+    /// The leadership was lost meanwhile, or the call has timed out. The command may have been executed, or may still be. A client that
+    /// numbers its requests can repeat this one.
     #[error("the outcome is unknown{}", named(.0))]
     Unknown(Option<Leader>),
     /// A later request of the same client was executed. The answer to this one is forgotten.
     #[error("a later request of this client was executed")]
     Outdated,
-    /// This request was executed before, and its answer cannot be repeated: later answers have taken its room, or it has no encoded
-    /// form, or one of another version. A request that an operator has had skipped gets this too.
+    /// This request was executed before, and its answer cannot be repeated: later answers have evicted it, it could not be encoded, or its
+    /// encoding is from another version. A request that was skipped on an operator's order gets this error too.
     #[error("the request was executed before, and its answer cannot be repeated")]
     AnswerLost,
     /// The outcome is unknown, and stays so: the set has forgotten this client, and may have executed the request before. This call
@@ -57,16 +58,16 @@ pub enum WriteError {
     /// The number or the key was used for another command, for instance because a counter has begun again. Nothing was executed.
     #[error("the number or the key of the request was used for another command")]
     OtherCommand,
-    /// The set has no room for another idempotency key until earlier ones end. Nothing was executed.
+    /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
     #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
     KeysFull,
-    /// The request was older than the retention of its key when the set got to it. An earlier attempt may have been executed.
+    /// The request was older than the retention of its key when the set came to apply it. An earlier attempt may have been executed.
     #[error(
         "the outcome is unknown: the retention of the key was over before the request was applied, or the time of the set is ahead \
          (see docs/RECOVERY.md#a-wrong-clock)"
     )]
     KeyExpired,
-    /// A member runs a release without idempotency keys, or has never been heard. Nothing was executed.
+    /// A member runs a release without idempotency keys, or has never been heard from. Nothing was executed.
     #[error(
         "idempotency keys need this release at every member: one has an earlier release, or has not been heard yet"
     )]
@@ -74,8 +75,8 @@ pub enum WriteError {
     /// The checkpoint was taken, but not copied.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
-    /// There is no new checkpoint, because [`save`](super::Application::save) fails, or [`load`](super::Application::load) does not
-    /// bring back the state that it has written.
+    /// There is no new checkpoint, because [`save`](super::Application::save) fails, or [`load`](super::Application::load) does not bring
+    /// back the state that `save` has written.
     #[error("the application cannot take a checkpoint: {0} (see docs/RECOVERY.md#checkpoints-fail)")]
     Unproven(String),
 }
@@ -92,7 +93,7 @@ pub enum Advice {
 }
 
 impl WriteError {
-    /// Whether a repeat is harmless, and whether it is worth it.
+    /// Whether repeating the write is harmless, and whether a repeat may succeed.
     #[must_use]
     pub const fn advice(&self) -> Advice {
         match self {
@@ -131,7 +132,7 @@ impl WriteError {
         )
     }
 
-    /// The member to write to, as far as this one knows.
+    /// The member to write to, as far as this member knows.
     #[must_use]
     pub const fn leader(&self) -> Option<&Leader> {
         match self {
@@ -167,7 +168,7 @@ pub enum ChangeError {
     /// The request failed like a write.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// The set has no such member or has one already, the member does not answer, or the change would stop the set.
+    /// The member does not exist, exists already or does not answer, or the change would stop the set.
     #[error("{0}")]
     Member(String),
 }

@@ -1,7 +1,7 @@
 //! When this member was last known to be current.
 //!
-//! Only a consistent read proves that: a heartbeat may come from a deposed leader, or have waited in the socket of a frozen process. So a
-//! member makes such a read at intervals, and local reads and streams use the result.
+//! Only a consistent read shows that a member is current: a heartbeat may come from a deposed leader, or have waited in the socket of a
+//! frozen process. So a member makes such a read at intervals, and local reads and streams use the result.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,9 +17,9 @@ use crate::replica::timer::Timer;
 /// The usual time between two reads, and the shortest one.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// So many reads are made within an age, so that a slow one fails no caller.
+/// The number of background reads within the maximum age that callers accept. With several reads, one slow read fails no caller.
 const READS_PER_AGE: u32 = 4;
-/// A caller's small age shortens the interval for this long.
+/// After a caller has asked for a small maximum age, the interval between reads stays short for this long.
 const WANTED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(super) struct Freshness {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The state of this run of the replica has every write that was answered before this time.
+    /// A value of `Progress::run`, and a time. The state of that run contains every write that was answered before that time.
     current: Option<(u64, Instant)>,
     /// The smallest age that callers have asked for lately, and when.
     wanted: Option<(Duration, Instant)>,
@@ -39,7 +39,7 @@ struct Known {
     timer: Option<Timer>,
 }
 
-/// What the reads need.
+/// What the periodic reads need.
 #[derive(Debug)]
 struct Reader {
     replica: Replica,
@@ -68,7 +68,7 @@ impl Freshness {
         (known.reader, known.timer) = (None, None);
     }
 
-    /// Records that a consistent read which began at this time has succeeded in this run.
+    /// Records the success of a consistent read that began at `begun`. `run` is the value of `Progress::run` for that read.
     pub(super) fn confirm(&self, run: u64, begun: Instant) {
         let known = &mut *self.known.lock();
         known.current = known.current.max(Some((run, begun)));
@@ -77,7 +77,7 @@ impl Freshness {
         }
     }
 
-    /// The run whose state was current at most `age` ago, if there is one.
+    /// If the state was current at most `age` ago, returns the value that `Progress::run` had then.
     pub(super) fn run_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
         let (mut known, now) = (self.known.lock(), Instant::now());
         let run = known.current.filter(|(_, at)| now.duration_since(*at) <= age).map(|(run, _)| run);
@@ -149,7 +149,7 @@ impl Known {
         self.wanted_interval().min(reader.read_timeout / READS_PER_AGE).max(SHORTEST_INTERVAL)
     }
 
-    /// Whether the timeout of a read would pass before the next look.
+    /// Whether, by the next tick, a whole read timeout will have passed since this member was last known to be current.
     fn is_overdue(&self, reader: &Reader) -> bool {
         let last = self.current.map_or(reader.started, |(_, at)| at);
         last.elapsed() + self.interval(reader) >= reader.read_timeout

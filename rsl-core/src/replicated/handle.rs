@@ -33,17 +33,17 @@ const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The member that leads the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Its id.
+    /// The id of the leader.
     pub id: MemberId,
-    /// Where clients reach it; see [`Member::with_client_address`]. Empty if nobody has said it.
+    /// Where clients reach the leader; see [`Member::with_client_address`]. Empty if no address was given.
     pub client_address: String,
 }
 
-/// What this member does.
+/// The role of this member, and how far it has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// It leads the set, and has applied all commands of earlier leaders.
+    /// This member leads the set, and has applied all commands of earlier leaders.
     pub is_leader: bool,
     /// The last applied decree.
     pub applied: Decree,
@@ -80,7 +80,7 @@ impl<A: Replicable> fmt::Debug for Replicated<A> {
 
 impl<A: Replicable> Drop for Inner<A> {
     fn drop(&mut self) {
-        // Ending waits for threads, which the caller may not.
+        // Unloading waits for threads, and the caller may not be allowed to block, so another thread unloads the replica.
         let replica = self.replica.clone();
         if let Err(error) =
             std::thread::Builder::new().name("rsl end".to_owned()).spawn(move || replica.unload())
@@ -90,7 +90,8 @@ impl<A: Replicable> Drop for Inner<A> {
     }
 }
 
-/// The members with the client addresses that they have announced. A restored set has those of the old one in its cookie.
+/// The members with the client addresses that they have announced. The configuration cookie of a restored set still holds the addresses of
+/// the old set.
 fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
     let (mut members, shared) = (members_of(set), replica.shared());
     let addresses = shared.client_addresses.lock();
@@ -102,7 +103,7 @@ fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
     members
 }
 
-/// The member that leads the set, as far as this one knows. A member that has heard of no primary for a while names none.
+/// The member that leads the set, as far as this member knows. A member that has heard of no primary for a while returns `None`.
 pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
     let node = replica.leader()?;
     let members = announced(replica, &replica.configuration().1);
@@ -118,7 +119,7 @@ pub(super) fn answer_of<T>(outcome: Outcome<T>) -> Result<T, WriteError> {
     }
 }
 
-/// Runs something that blocks on a thread of its own.
+/// Runs the blocking function `body` on a new thread.
 pub(super) async fn blocking<T: Send + 'static>(
     body: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
@@ -142,15 +143,15 @@ fn exit_after_failure(replica: Replica) -> std::io::Result<()> {
     service_thread("rsl host").spawn(watch).map(drop)
 }
 
-/// Runs something that spawns its tasks on the caller's runtime, if there is one.
+/// Runs `body` inside `runtime`, if there is a runtime, so that `body` can spawn tasks on it.
 fn within<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
     let _entered = runtime.map(Handle::enter);
     body()
 }
 
 impl<A: Application> Replicated<A> {
-    /// Restores the state from the directory and joins the set. `create` makes an application without any state; it is called
-    /// again when the replica loads a checkpoint, and when it proves one that it has saved.
+    /// Restores the state from the directory and joins the set. `create` makes an application without any state; it is called again when
+    /// the replica loads a checkpoint, and when it verifies a checkpoint that it has saved.
     ///
     /// # Errors
     /// When the settings are invalid, the directory cannot be used, or the ports are taken.
@@ -171,8 +172,8 @@ impl<A: Application> Replicated<A> {
 }
 
 impl<D: DiskApplication> Replicated<OnDisk<D>> {
-    /// Continues with the state that the application has stored, and joins the set. A state that is empty or too old is copied from
-    /// another member afterwards. The store belongs to the directory: give up both together, or the store alone.
+    /// Continues with the state that the application has stored, and joins the set. A state that is empty or too old is copied from another
+    /// member afterwards. The store belongs to the directory: discard either both together, or the store alone.
     ///
     /// # Errors
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
@@ -182,7 +183,7 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// `machine` gets the setting `stream_memory`.
+    /// Starts the replica. The function `machine` is called with the value of the setting `stream_memory`.
     pub(super) async fn launch(
         settings: Settings,
         machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
@@ -194,7 +195,7 @@ impl<A: Replicable> Replicated<A> {
         };
         let helpers = runtime.clone().filter(is_driven);
         let setup = settings.into_setup()?;
-        // The thread makes the handle too, so that a start which is given up drops it, and thereby ends the replica.
+        // The thread also creates the handle. If the caller abandons the start, the handle is dropped, which ends the replica.
         let start = move || {
             let memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
             let machine = within(runtime.as_ref(), || machine(memory));
@@ -220,8 +221,9 @@ impl<A: Replicable> Replicated<A> {
         blocking(start).await.map_err(StartFailure::Thread)?
     }
 
-    /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then.
-    /// Only the leader takes it; see [`write_anywhere`](Self::write_anywhere). A caller that drops the future does not take the command back.
+    /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then. Only the
+    /// leader accepts the command; see [`write_anywhere`](Self::write_anywhere). A caller that drops the future does not take the command
+    /// back.
     ///
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
@@ -241,14 +243,14 @@ impl<A: Replicable> Replicated<A> {
     /// | the last number | up to a million forgotten clients | [`WriteError::Forgotten`] |
     /// | the highest number | all others together | [`WriteError::Forgotten`] |
     ///
-    /// From the last row on, a new client with a low number gets that error too, because nothing tells it from a forgotten one. The
-    /// error names the number to exceed.
+    /// Once the last row applies, a new client with a low number gets that error too, because the set cannot distinguish it from a
+    /// forgotten client. The error names the number to exceed.
     ///
     /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the encoded forms. In JSON it
     /// ignores all order, and fields that are zero, empty or `null`. Any other codec must give equal bytes for equal commands.
     ///
     /// # Errors
-    /// Like [`write`](Self::write), and those of the table.
+    /// Like [`write`](Self::write), and the errors in the table above.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
         let _share = self.share([command])?;
         let mut request = self.request(Kind::Numbered(id), command, None).await?;
@@ -305,11 +307,11 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads a state that contains every write that was answered before this call, at any member. The members agree on that
-    /// with one round of messages for many reads, and write nothing.
+    /// Reads a state that contains every write that was answered before this call, at any member. One round of messages between the members
+    /// confirms this for many reads at once, and nothing is written.
     ///
     /// # Errors
-    /// When the [time](Settings::read_timeout) is over first, or the replica has ended.
+    /// When the [read timeout](Settings::read_timeout) expires first, or the replica has ended.
     pub async fn read<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
         self.read_state(|state| read(&state.application().0)).await
     }
@@ -328,7 +330,8 @@ impl<A: Replicable> Replicated<A> {
                     core.state_within(Duration::ZERO)
                 };
                 match core.state_within(Duration::ZERO).or_else(short_wait).or_else(last_try) {
-                    // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
+                    // Any time may pass before this future is polled again. Meanwhile the replica may have restarted in place, with an
+                    // older state.
                     Some(state) if state.run() != run => break,
                     Some(state) if state.is_torn() => return Err(ReadError::Stopped),
                     Some(state) => return Ok(read(&state)),
@@ -358,7 +361,7 @@ impl<A: Replicable> Replicated<A> {
         let run = machine.progress.borrow().run;
         let leased = replica.is_current().then_some(run);
         let run = leased.or_else(|| machine.freshness.run_within(max_age)).ok_or(ReadError::Stale)?;
-        // A load may hold the state for long.
+        // Loading may keep the state locked for a long time, so check before taking the lock.
         let is_usable = || replica.shared().progress.has_usable_state();
         let state =
             is_usable().then(|| machine.core.state()).filter(|state| state.run() == run && is_usable());
@@ -368,15 +371,15 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads whatever state this member has. That may be of any age, older than at an earlier call, or **the empty object** of a member that
-    /// has a new disk or has failed to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its thread
-    /// while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the state is loaded.
+    /// Reads whatever state this member has. The state may be of any age, older than at an earlier call, or **the empty object** of a
+    /// member that has a new disk or has failed to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call
+    /// blocks its thread while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the state is loaded.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.0.machine.core.state().application().0)
     }
 
-    /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the
-    /// time of the question: the answer holds for the state of that run alone. The first wait of a read sets `until`.
+    /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the time of the
+    /// check, because the guarantee does not hold after the state is loaded again. The first wait of a read sets `until`.
     async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
@@ -409,7 +412,7 @@ impl<A: Replicable> Replicated<A> {
     /// Waits until the set works and this member is up to date.
     ///
     /// # Errors
-    /// When the replica ends before.
+    /// When the replica ends first.
     pub async fn ready(&self) -> Result<(), ReadError> {
         loop {
             match self.confirm_current().await {
@@ -425,7 +428,7 @@ impl<A: Replicable> Replicated<A> {
         self.read_state(State::run).await.map(|run| self.0.machine.freshness.confirm(run, begun))
     }
 
-    /// The member that leads the set, as far as this one knows. It names itself only when it [is the leader](Self::is_leader).
+    /// The member that leads the set, as far as this member knows. A member names itself only when it [is the leader](Self::is_leader).
     #[must_use]
     pub fn leader(&self) -> Option<Leader> {
         leader_of(&self.0.replica).filter(|leader| leader.id != self.0.replica.node().id || self.is_leader())
@@ -448,7 +451,7 @@ impl<A: Replicable> Replicated<A> {
         announced(&self.0.replica, &known)
     }
 
-    /// Waits until this member knows of another leader than `known`, and returns it. `None` means that there is an election.
+    /// Waits until this member knows of a leader other than `known`, and returns it. `None` means that there is an election.
     ///
     /// # Errors
     /// When the replica has ended.
@@ -470,12 +473,12 @@ impl<A: Replicable> Replicated<A> {
         self.0.machine.watchers.add(&self.0.machine.progress)
     }
 
-    /// The same for the library, which borrows only for a moment.
+    /// Like `watch`, for the library's own code, which borrows the value only for a moment.
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.0.machine.progress.subscribe()
     }
 
-    /// The replica below, for its status, counters and settings.
+    /// The underlying replica, for its status, counters and settings.
     #[must_use]
     pub fn replica(&self) -> ReplicaControl<'_> {
         ReplicaControl(&self.0.replica)
@@ -485,7 +488,7 @@ impl<A: Replicable> Replicated<A> {
         self.0.machine.progress.borrow().has_ended
     }
 
-    /// Whether it has ended, or an orderly stop has begun.
+    /// Whether the replica has ended, or an orderly stop has begun.
     pub(super) fn is_ending(&self) -> bool {
         self.0.machine.is_closing() || self.has_ended()
     }
@@ -498,7 +501,7 @@ impl<A: Replicable> Replicated<A> {
 
     /// Waits until the replica has ended, by [`shutdown`](Self::shutdown) or because it cannot continue, and returns the reason.
     pub async fn ended(&self) -> Option<StopReason> {
-        // The rest is short: a caller that gives up leaves no thread behind.
+        // Wait asynchronously first, so that the blocking wait below is short. A caller that gives up then leaves no thread behind.
         let _ = self.progress().wait_for(|progress| progress.has_ended).await;
         let replica = self.0.replica.clone();
         blocking(move || replica.wait()).await.ok().flatten()

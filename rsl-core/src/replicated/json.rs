@@ -1,7 +1,7 @@
 //! What [`json_codec!`](crate::json_codec) checks [V7-53] [V7-60].
 //!
-//! Nothing here names `serde_json`: a program that loads that crate gets its comparisons and sums, and type inference changes. The
-//! macros pass in what they need of it.
+//! Nothing here names `serde_json`, because its implementations of comparison and sum traits would change type inference in every program
+//! that uses this library. The macros pass in the functions that they need from that crate.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -13,17 +13,17 @@ use serde::Serialize;
 use super::Codec;
 use super::print::{Printer, key};
 
-/// Ends a command that has to be read whole. To JSON it is white space.
+/// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as white space.
 const SEAL: &[u8] = b" ";
 
 /// Reads any JSON.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 
-/// Checks that the bytes of a new command give its value back. Returns what follows them in the log. `wants_seal`: the service declares
-/// no versions, so nothing else keeps the command from a build that would drop a part of it.
+/// Checks that the bytes of a new command decode to the same value. Returns the suffix (the seal) to append to them in the log.
+/// `wants_seal` is set if the service declares no versions: then only the seal stops another build from dropping a part of the command.
 ///
 /// # Errors
-/// When they do not.
+/// When the bytes do not decode to the same value.
 pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
     let copy = C::decode(bytes)?;
     let print = |value: &C, printer: Printer<'_>| value.serialize(printer).map_err(io::Error::other);
@@ -32,7 +32,8 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
         if written.hash == print(&copy, Printer::Whole)?.hash {
             return Ok(if wants_seal { SEAL } else { b"" });
         }
-        // A field that the type does not read on purpose comes back as its default. No member could read such a command whole.
+        // A field that the type deliberately does not read comes back as its default. Every member would drop that field, so the command
+        // gets no seal.
         let blanks = RefCell::default();
         print(&copy, Printer::NotingBlanks(&blanks))?;
         let without = Printer::Without(&blanks.borrow());
@@ -50,7 +51,7 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
 /// Fails if a sealed command of the log has a field that was dropped when it was decoded.
 ///
 /// # Errors
-/// Names that field.
+/// The error names the dropped field.
 pub fn check_whole<C: Codec, Value: Serialize>(
     command: &C,
     bytes: &[u8],
@@ -58,7 +59,7 @@ pub fn check_whole<C: Codec, Value: Serialize>(
 ) -> io::Result<()> {
     let Some(bytes) = bytes.strip_suffix(SEAL) else { return Ok(()) };
     let mut again = Vec::with_capacity(bytes.len());
-    // A variant that is only read any more has no encoded form.
+    // Encoding fails for a variant that the type still reads but no longer writes.
     if command.encode(&mut again).is_err() || again == bytes {
         return Ok(());
     }
@@ -71,7 +72,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     if lost.is_empty() {
         return Ok(());
     }
-    // A field that is read and never written is missing too. Unlike a dropped one, it refuses a value that fits no type.
+    // A field that the type reads but never writes is missing too. To tell it from a dropped field, give it a value that fits no type:
+    // decoding then fails only if the field is read.
     let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
     let (mut spoiled, mut name) = (Vec::new(), None);
     for (piece, text) in pieces(bytes) {
@@ -88,7 +90,7 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     Err(io::Error::other(format!("this version does not know its field {:?}", name.unwrap_or_default())))
 }
 
-/// The keys of the scalars that are gone. One that has a new key, or whose key has a new value, was read.
+/// The keys of the scalars that are in `written` but not in `kept`. A scalar is not lost if only its key or only its value has changed.
 fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
     let mut surplus: HashMap<(u64, u64), i64> = HashMap::new();
     written.iter().for_each(|scalar| *surplus.entry(*scalar).or_default() -= 1);
@@ -101,7 +103,7 @@ fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
         .collect()
 }
 
-/// Cuts compact JSON after each `":`. Each piece comes with the text before that, which is a key unless it has an escape.
+/// Cuts compact JSON after each `":`. Each piece comes with its last quoted string, which is a key unless it contains an escape.
 fn pieces(bytes: &[u8]) -> impl Iterator<Item = (&[u8], Option<&str>)> {
     bytes.split_inclusive(|byte| *byte == b':').map(|piece| {
         let text = piece.strip_suffix(b"\":").and_then(|rest| rest.rsplit(|byte| *byte == b'"').next());

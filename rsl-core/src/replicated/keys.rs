@@ -22,7 +22,7 @@ fn encoded(key: &[u8], retention: Duration) -> Result<([u64; 2], u64), WriteErro
     } else if retention.is_zero() {
         return invalid("the retention of its key is zero".to_owned());
     }
-    // Clients choose the keys, so none may be able to find one that counts as another's.
+    // Clients choose the keys, so the hash must not let a client find a key that collides with another client's key.
     let digest = Sha256::digest(key);
     let (words, _) = digest.as_chunks();
     let retention = u64::try_from(retention.max(SHORTEST_RETENTION).as_micros()).unwrap_or(u64::MAX);
@@ -37,13 +37,13 @@ impl<A: Replicable> Replicated<A> {
     /// All members must run this release or a later one. After the first such write, an earlier release cannot follow the set any more.
     ///
     /// # Errors
-    /// Those of [`write_anywhere`](Self::write_anywhere), and these:
+    /// The errors of [`write_anywhere`](Self::write_anywhere), and these:
     ///
     /// | error | when |
     /// |---|---|
     /// | [`WriteError::OtherCommand`] | the key belongs to another command |
     /// | [`WriteError::KeysFull`] | the keys fill the [`key_memory`](super::Settings::key_memory) |
-    /// | [`WriteError::AnswerLost`] | later answers have taken the room of the first one |
+    /// | [`WriteError::AnswerLost`] | later answers have evicted the first answer |
     /// | [`WriteError::KeyExpired`] | the retention was over before the request got into the log |
     /// | [`WriteError::NoKeysYet`] | a member may run an earlier release |
     pub async fn write_with_key(
@@ -67,7 +67,7 @@ impl<A: Replicable> Replicated<A> {
 mod tests {
     use super::*;
 
-    /// Members of different releases have to agree on it.
+    /// Members of different releases have to agree on the hash of a key.
     #[test]
     fn the_hash_is_the_beginning_of_sha_256() {
         let (hash, retention) = encoded(b"abc", Duration::from_millis(1)).unwrap();

@@ -24,10 +24,10 @@ use crate::storage::CheckpointReader;
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
 
-/// Marks the cookie of a request that has one of [`Machine::numbered_slots`].
+/// Marks the cookie of a request that holds a permit of [`Machine::numbered_slots`].
 const HAS_SLOT: u64 = 1 << 63;
 
-/// What a request brings its caller.
+/// The result that the caller of a successful request gets.
 pub(super) enum Reply<T> {
     Answer(T),
     /// The checkpoint of this decree is being taken, for the leader of this term.
@@ -40,21 +40,21 @@ pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 type Answers<T> = Vec<(usize, Outcome<T>)>;
 
 pub(super) struct Machine<A: Replicable> {
-    /// The watchers of `progress` wake when its term ends, and when it has recovered.
+    /// The watchers of `progress` wake when the core's term as leader ends, and when the core has recovered.
     pub(super) core: Core<Typed<A>>,
     pub(super) turnstile: Turnstile,
     pub(super) freshness: Arc<Freshness>,
     /// An orderly stop has begun, so no further request is submitted.
     is_closing: AtomicBool,
-    /// For an application that keeps time.
+    /// The alarm timer, if the application keeps time.
     pub(super) alarm: Option<Arc<AlarmTimer>>,
     /// The zero of the core's clock.
     created: std::time::Instant,
-    /// One for each numbered request of this leader that is neither executed nor aborted.
+    /// Each numbered request of this leader holds one permit until it is executed or aborted.
     pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
-    /// Ends the calls of a decree. Without it the execution thread does.
+    /// The channel to the task that completes the calls of a decree. Without that task, the execution thread completes them.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) watchers: Watchers,
@@ -62,7 +62,7 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) leader: watch::Sender<()>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
-    /// It is dropped last, so a test set can tell when the application has closed its store.
+    /// This field is dropped last, so a test set can tell when the application has closed its store.
     #[cfg(feature = "testing")]
     pub(super) exists: Arc<()>,
 }
@@ -106,7 +106,7 @@ impl<A: Replicable> Machine<A> {
     }
 
     fn change_progress(&self, change: impl FnOnce(&mut Progress)) {
-        // Waking costs even without a watcher. One that comes later must still find the change.
+        // Notifying takes time even without a watcher, so skip it then. The value is still changed, for watchers that subscribe later.
         self.progress.send_if_modified(|progress| {
             change(progress);
             self.progress.receiver_count() > 0
@@ -118,7 +118,8 @@ impl<A: Replicable> Machine<A> {
         self.is_closing.store(true, Ordering::SeqCst);
     }
 
-    /// A call begins before it asks this, so an orderly stop either sees the call or is seen by it.
+    /// Whether an orderly stop has begun. A call is registered before it checks this flag, so either the stop sees the call, or the call
+    /// sees the stop.
     pub(super) fn is_closing(&self) -> bool {
         self.is_closing.load(Ordering::SeqCst)
     }
@@ -127,8 +128,8 @@ impl<A: Replicable> Machine<A> {
         if self.is_closing() { Err(Refused::ShuttingDown) } else { Ok(()) }
     }
 
-    /// Waits for a checkpoint of this decree or a later one. `None` if `term` has ended before: only a leader gets the checkpoints
-    /// of others.
+    /// Waits for a checkpoint of this decree or a later one. `None` if `term` ends first: only a leader gets the checkpoints of other
+    /// members.
     pub(super) async fn checkpoint_of(&self, decree: Decree, term: Term) -> Option<PathBuf> {
         let mut checkpoint = self.checkpoint.subscribe();
         let has_ended = |newest: &Option<(Decree, PathBuf)>| {
@@ -138,7 +139,7 @@ impl<A: Replicable> Machine<A> {
         newest.filter(|(at, _)| *at >= decree).map(|(_, path)| path)
     }
 
-    /// The call of a request that has ended. Frees its slot.
+    /// Returns the number of the call whose request has ended, and frees the request's slot if it has one.
     fn end_request(&self, cookie: Cookie) -> Option<usize> {
         if cookie.0 & HAS_SLOT != 0 {
             self.numbered_slots.add_permits(1);
@@ -148,7 +149,7 @@ impl<A: Replicable> Machine<A> {
 
     fn end_term(&self) {
         self.core.end_term();
-        // Those that wait for a checkpoint look again.
+        // Wake the callers that wait for a checkpoint, so that they notice the end of the term.
         self.checkpoint.send_modify(|_| ());
     }
 
@@ -156,7 +157,7 @@ impl<A: Replicable> Machine<A> {
         if answers.is_empty() {
             return;
         }
-        // A single caller is woken as quickly as the task would be.
+        // Wake a single caller directly, because waking the helper task would take just as long.
         let unsent = match self.ends_calls.as_ref().filter(|_| answers.len() > 1) {
             // The runtime may have ended.
             Some(ends_calls) => ends_calls.send(answers).err().map(|unsent| unsent.0),
@@ -251,7 +252,7 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
     }
 }
 
-/// Starts a task that ends calls. Waking many tasks from there costs far less than from another thread.
+/// Starts a task that ends calls. Waking many tasks from inside the runtime costs far less than from another thread.
 fn end_calls<T: Send + 'static>(
     calls: &Arc<Calls<Outcome<T>>>,
     runtime: &Handle,
@@ -266,7 +267,7 @@ fn end_calls<T: Send + 'static>(
     sender
 }
 
-/// Answers for the task that ends calls. Those that are left when its runtime ends get there, too.
+/// The queue of the task that completes calls. Answers that are still queued when the runtime ends are delivered on drop.
 struct Given<T> {
     answers: mpsc::UnboundedReceiver<Answers<T>>,
     calls: Arc<Calls<Outcome<T>>>,
@@ -286,7 +287,7 @@ pub(super) const fn cookie_of(call: usize) -> Cookie {
     Cookie(call as u64 + 1)
 }
 
-/// The same for a request that has one of [`Machine::numbered_slots`].
+/// Like `cookie_of`, for a request that holds a permit of [`Machine::numbered_slots`].
 pub(super) const fn cookie_with_slot(call: usize) -> Cookie {
     Cookie(cookie_of(call).0 | HAS_SLOT)
 }
@@ -311,9 +312,9 @@ impl<A: Replicable> node::Host for Machine<A> {
                 self.fail(error);
             }
         }
-        // Reads that met the end of the last run try again.
+        // Publishing the new `run` below makes the reads retry that the restart has interrupted.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
-        // A store or a copy may be ahead of the execution.
+        // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
         let applied = applied.max(self.core.state().decree());
         self.change_progress(|progress| (progress.run, progress.applied) = (run, applied));
         self.leader_may_differ();
@@ -324,7 +325,7 @@ impl<A: Replicable> node::Host for Machine<A> {
         let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _closed = self.turnstile.close();
         match self.core.execute(vote, self, &mut waiting) {
-            // A start has no thread of its own that a panic could end, and returns the failure instead.
+            // A starting replica has no thread of its own for a panic to end, so it returns the failure instead.
             Err(ended)
                 if ended.is_panic
                     && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>

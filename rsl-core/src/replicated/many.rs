@@ -7,12 +7,14 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::Kind;
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`write`](Self::write) for each command, at less cost. They are applied in this order, and their answers have it too.
-    /// They are no transaction: a read may see only the first ones, and a leader that fails may leave only those.
+    /// Like [`write`](Self::write) for each command, at less cost. The commands are applied in the given order, and the answers have the
+    /// same order. The call is not a transaction: a read may see only the first commands, and if the leader fails, the rest may never be
+    /// applied.
     ///
     /// # Errors
-    /// If [`WriteError::is_not_executed`], none of the commands is. After [`WriteError::Unknown`] any number of the first ones may be.
-    /// The commands count against `queue_limit` together, and are [`WriteError::Invalid`] if they exceed both it and `max_message_size`.
+    /// If [`WriteError::is_not_executed`], none of the commands was executed. After [`WriteError::Unknown`] any number of the first
+    /// commands may be executed. The commands count against `queue_limit` together, and are [`WriteError::Invalid`] if they exceed both
+    /// that limit and `max_message_size`.
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
         let _share = self.share(commands)?;
         let mut requests = Vec::with_capacity(commands.len());
@@ -28,10 +30,10 @@ impl<A: Replicable> Replicated<A> {
             calls.into_iter().for_each(Answer::withdraw);
             return Err(self.refusal(refused));
         }
-        // From the last one, so that the caller is woken once.
+        // Await the last call first, so that the caller is woken only once.
         let mut answers = Vec::with_capacity(calls.len());
         for call in calls.into_iter().rev() {
-            // Whatever has happened to this one, earlier ones may be executed.
+            // Whatever error this command has, earlier commands may have been executed, so the outcome is unknown.
             answers.push(answer_of(call.await).map_err(|_| WriteError::Unknown(self.leader()))?);
         }
         answers.reverse();

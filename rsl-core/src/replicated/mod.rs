@@ -63,7 +63,7 @@
 //! | `write_once`, `write_once_anywhere`, `write_with_key` | the same, and nothing is repeated any more. A call with the same id or key tells the outcome |
 //! | `read`, `follow`, `ready`, `ended`, `leader_changed`, [`Stream::next`], [`Subscription::next`] | nothing has happened, and nothing is lost |
 //! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
-//! | `set_members`, `add_member` | the set continues with the change if it has committed the wish. Another call waits for that |
+//! | `set_members`, `add_member` | the set continues the change if it has committed the request. A repeated call waits for the change |
 //! | `promote_member`, `remove_member`, `cancel_member_change` | the change may still be made |
 //! | `transfer_leadership`, `transfer_leadership_to`, `shutdown` | it continues to its end |
 

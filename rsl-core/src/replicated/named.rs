@@ -7,10 +7,10 @@ use super::{Member, Settings};
 use crate::settings::{ALL, Group, Setting, check, letters};
 use crate::types::MemberId;
 
-/// Those of the member. A test set chooses them itself.
+/// The settings that belong to a single member. A test set chooses them itself.
 const OWN: [&str; 6] = ["directory", "store", "id", "members", "address", "client_address"];
 
-/// Settings by name. Of two with the same name the later one counts. Each error begins with the name as it was written.
+/// Settings by name. If a name occurs twice, the later value counts. Each error begins with the name as it was written.
 #[derive(Clone, Debug)]
 pub struct Named(Vec<(String, String)>);
 
@@ -47,7 +47,7 @@ impl Named {
         found.filter(|(_, value)| !value.trim().is_empty())
     }
 
-    /// `None` if it is missing or blank.
+    /// Parses the setting `name` with `read`. `None` if the setting is missing or blank.
     fn get<T, E: Display>(
         &self,
         name: &str,
@@ -70,7 +70,7 @@ impl Named {
     /// Makes the directory for a state on disk, unless it exists.
     ///
     /// # Errors
-    /// When its parent is missing, or that of `directory`: a volume may not be mounted yet.
+    /// When the parent of the store or of `directory` is missing: a volume may not be mounted yet.
     pub fn make_store(&self) -> Result<PathBuf, String> {
         let (directory, id) = (self.directory()?, self.id()?);
         let store = self.text("store").map_or_else(|| directory.join(format!("{id}.store")), PathBuf::from);
@@ -101,10 +101,10 @@ impl Named {
         Ok(self.get("members", list)?.unwrap_or_default())
     }
 
-    /// All settings of a member. Its founders wait for each other, unless a setting says otherwise.
+    /// All settings of a member. The founders of the set wait for each other, unless a setting says otherwise.
     ///
     /// # Errors
-    /// When one is missing or wrong.
+    /// When a setting is missing or wrong.
     pub fn settings(&self) -> Result<Settings, String> {
         let (directory, id, members) = (self.directory()?, self.id()?.to_string(), self.members()?);
         let settings = match (self.get("address", |address| Member::new(&id, address))?, members.is_empty()) {
@@ -124,7 +124,7 @@ impl Named {
     /// The directory, the id and the members for a restore.
     ///
     /// # Errors
-    /// When a start with these settings would fail, or would not find the restored files and found an empty set.
+    /// When a member with these settings would fail to start, or would miss the restored files and create an empty set.
     pub fn for_restore(&self) -> Result<(PathBuf, MemberId, Vec<Member>), String> {
         let setup = self.settings()?.into_setup().map_err(|error| error.to_string())?;
         if !setup.config().member_id_in_working_dir {
@@ -139,10 +139,10 @@ impl Named {
         Ok((self.directory()?, self.id()?, members))
     }
 
-    /// What they change in the settings of a test set.
+    /// Returns a function that applies these settings to the members of a test set.
     ///
     /// # Errors
-    /// When one belongs to a single member.
+    /// When a setting belongs to a single member.
     pub fn for_test_set(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
         match self.0.iter().find(|(name, _)| is_among(&OWN, name)) {
             Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),
@@ -153,7 +153,7 @@ impl Named {
     fn adjust(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
         let named = self.clone();
         move |mut settings: Settings| {
-            // These are set at once, so that a later call of their method in `Settings` overrides them.
+            // The settings of `Replicated` are set at once, so that a later call of their method in `Settings` overrides them.
             for (name, value) in named.of_replicated() {
                 settings.config.0.set(name, name, value.as_ref()).expect("it was checked");
             }

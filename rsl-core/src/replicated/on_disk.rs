@@ -8,24 +8,24 @@ use std::time::SystemTime;
 use super::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest};
 use crate::node::replicated::Store;
 
-/// Any error of an application's store. It ends this member alone, which loses nothing by it.
+/// Any error of an application's store. The error stops only this member, and no data is lost.
 pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// A state in a database or other files of the application, for [`Replicated::start_on_disk`](super::Replicated::start_on_disk).
 /// As with an [`Application`](super::Application), the state and the batch alone decide each result.
 ///
-/// Beside its own data it keeps a small table of [`Notes`], which say how far it has come. A restart reads them, and applies only
-/// what follows. The log is deleted up to what is durable here. A whole copy is made only for a member that needs one, and for a
-/// backup.
+/// Besides its own data, the application stores a small table of [`Notes`], which record how far it has applied the log. After a restart,
+/// the member reads the notes and applies only the later commands. The log is deleted up to the point that is durable in the store. The
+/// whole state is copied only for a member that needs a copy, and for a backup.
 pub trait DiskApplication: Send + Sync + 'static {
     /// What changes the state.
     type Command: Codec;
     /// What a write returns.
     type Answer: Codec;
 
-    /// Applies a batch with [`Batch::run`], and stores the notes from that in the same transaction. The transaction need not be
-    /// durable yet, but a crash must keep or lose it as a whole, and with all later ones. An invalid command needs an answer that
-    /// says so, not an error.
+    /// Applies a batch with [`Batch::run`], and stores the notes that `run` returns in the same transaction. The transaction need not be
+    /// durable yet, but a crash must keep or lose it as a whole. If it is lost, all later transactions must be lost too. An invalid command
+    /// needs an answer that says so, not an error.
     ///
     /// # Errors
     /// When the store fails.
@@ -48,17 +48,18 @@ pub trait DiskApplication: Send + Sync + 'static {
     /// The library sends its notes by itself, so leave them out.
     ///
     /// # Errors
-    /// Then the copy or the backup fails, and this member continues.
+    /// After an error, the copy or the backup fails, and this member continues.
     fn snapshot(&self) -> StoreResult<Snapshot>;
 
     /// Replaces the state by what a snapshot has written, and leaves the notes alone. It may take several transactions: after a crash
-    /// it is called again.
+    /// `load` is called again.
     ///
     /// # Errors
     /// When the store fails.
     fn load(&mut self, from: &mut dyn Read) -> StoreResult<()>;
 
-    /// When the application wants a batch, even an empty one, for instance to end a lease. It is asked after each batch.
+    /// The time at which the application wants its next batch, even an empty one, for instance to end a lease. The library calls this after
+    /// each batch.
     ///
     /// # Errors
     /// When the store fails.
@@ -71,7 +72,7 @@ pub trait DiskApplication: Send + Sync + 'static {
         None
     }
 
-    /// See [`Application::service_version`](super::Application::service_version). [`Batch::version`] has that of the set.
+    /// See [`Application::service_version`](super::Application::service_version). [`Batch::version`] returns the version of the set.
     fn service_version(&self) -> u32 {
         0
     }

@@ -1,7 +1,8 @@
-//! The position of a subscription names its history, because a recovered or restored set has other commands at the same positions.
+//! The position of a subscription also identifies the set's history, because a recovered or restored set has different commands at the same
+//! positions.
 //!
-//! Clients store a position as its two numbers, so the name stands in there. The position before command `k` of decree `d` has the decree
-//! `d - 1`, and an index beyond any batch:
+//! Clients store a position as its two numbers, so those numbers have to encode the history too. The position before command `k` of decree
+//! `d` has the decree `d - 1`, and an index beyond any batch:
 //!
 //! | bits of the index | value |
 //! |---|---|
@@ -28,7 +29,7 @@ impl History {
         History(u32::try_from(set.fingerprint() % u64::from(HASHES)).unwrap_or_default())
     }
 
-    /// The same position with the name of this history, if it has room for that.
+    /// Encodes this history into the position `at`. Returns `at` unchanged if its numbers leave no room for the history.
     pub(super) fn name(self, at: Position) -> Position {
         if at.decree.0 == 0 || at.index >> INDEX_BITS != 0 {
             return at;
@@ -36,7 +37,7 @@ impl History {
         Position { decree: at.decree.previous(), index: IS_NAMED | self.0 << INDEX_BITS | at.index }
     }
 
-    /// The plain position, and the history that it names.
+    /// Splits `at` into the plain position and the history that is encoded in it, if any.
     pub(super) fn split(at: Position) -> (Position, Option<History>) {
         let hash = (at.index & !IS_NAMED) >> INDEX_BITS;
         if at.index < IS_NAMED || hash == HASHES || at.decree.0 == u64::MAX {
@@ -55,7 +56,7 @@ mod tests {
         Position { decree: Decree(decree), index }
     }
 
-    /// Clients keep these numbers for any time.
+    /// Clients may store these numbers indefinitely, so the encoding must not change.
     #[test]
     fn a_named_position_has_fixed_numbers() {
         let history = History::of("0500000000000000ffffff0000000000".parse().unwrap());

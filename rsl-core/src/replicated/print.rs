@@ -10,11 +10,11 @@ use serde::ser::{self, Serialize};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Print {
     pub(super) hash: u64,
-    /// It looks like a default: zero, empty, `None`, a variant without data, or made of those.
+    /// The value looks like a default: zero, empty, `None`, a variant without data, or made of such values.
     is_blank: bool,
-    /// JSON has `null` for it.
+    /// JSON writes the value as `null`.
     is_null: bool,
-    /// A part of it is `null` in JSON, and comes back as something else.
+    /// A part of the value is `null` in JSON, and comes back as something else.
     pub(super) is_lost: bool,
 }
 
@@ -23,11 +23,11 @@ pub(super) struct Print {
 pub(super) enum Printer<'a> {
     /// The comparison of a command with its decoded copy, whose sets may have any order.
     Whole,
-    /// The same, and it notes the keys of the fields that are blank.
+    /// Like `Whole`, and also collects the keys of the fields that look like defaults.
     NotingBlanks(&'a RefCell<HashSet<u64>>),
-    /// The same, without the values of these fields.
+    /// Like `Whole`, but ignores the values of the fields with these keys.
     Without(&'a HashSet<u64>),
-    /// Takes each scalar other than `null`, with the nearest key above it.
+    /// Collects each scalar other than `null`, with the nearest enclosing key.
     Scalars(&'a RefCell<Vec<(u64, u64)>>, u64),
 }
 
@@ -48,7 +48,7 @@ impl ser::Error for Error {
     }
 }
 
-/// The digest of a state uses this and [`key`] too, so neither may change.
+/// Combines two hashes. The digest of a state also uses this function and [`key`], so neither may change.
 #[inline]
 pub(super) fn mix(one: u64, other: u64) -> u64 {
     let sum =
@@ -65,7 +65,7 @@ fn hash(kind: u8, bytes: &[u8]) -> u64 {
     })
 }
 
-/// The hash of a key, as that of a text.
+/// The hash of a key, which equals the hash of a string with the same text.
 pub(super) fn key(name: &str) -> u64 {
     hash(b's', name.as_bytes())
 }
@@ -91,7 +91,7 @@ pub(super) struct Parts<'a> {
     printer: Printer<'a>,
     print: Print,
     has_order: bool,
-    /// The key of a map whose value comes next.
+    /// The hash of the map key whose value comes next.
     key: u64,
 }
 

@@ -17,7 +17,7 @@ use crate::wire::Vote;
 /// Reads a note of a state on disk, without the exclusive access that the core has.
 pub(crate) type ReadNote<A> = fn(&A, u32) -> io::Result<Option<Vec<u8>>>;
 
-/// The bytes of the answers of one batch. An answer that cannot be encoded has none.
+/// The bytes of the answers of one batch. An answer that cannot be encoded is `None`.
 pub(crate) type Answers = Vec<Option<Vec<u8>>>;
 
 /// A whole state, as a checkpoint has it. It holds nothing that is later than its decree and its time.
@@ -28,7 +28,7 @@ pub(crate) struct Saved {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`read`](Self::read), with a decree that changes whenever the state may have.
+    /// Like [`read`](Self::read), with a decree that changes whenever the state may have changed.
     pub(crate) async fn read_with_decree<R>(
         &self,
         read: impl FnOnce(&A) -> R,
@@ -36,7 +36,7 @@ impl<A: Replicable> Replicated<A> {
         self.read_state(|state| (state.decree(), read(&state.application().0))).await
     }
 
-    /// What `view` shows of the present state, and of `empty` after that has loaded what the present one saves.
+    /// Saves the present state and loads it into `empty`. Returns what `view` shows of the original and of the copy.
     pub(crate) fn save_and_load<R>(&self, empty: &mut A, view: impl Fn(&A) -> R) -> io::Result<[R; 2]> {
         let mut bytes = Vec::new();
         let before = self.read_local(|state| {
@@ -61,7 +61,7 @@ impl<A: Replicable> Replicated<A> {
         Ok(Some(Saved { bytes, decree: state.decree(), time: state.time() }))
     }
 
-    /// Ends the replica without a handover. The result tells whether the application still exists.
+    /// Ends the replica without a handover. The returned function tells whether the application still exists.
     pub(crate) async fn stop_at_once(self) -> impl Fn() -> bool {
         let (replica, machine) = (self.0.replica.clone(), Arc::downgrade(&self.0.machine.exists));
         super::handle::blocking(move || replica.unload()).await.expect("a thread to end the replica");
@@ -93,7 +93,7 @@ impl Host for StandaloneHost {
         *self.0.lock() = alarm.at;
     }
 
-    /// No node reads it.
+    /// A default is enough, because there is no node that would read this state.
     fn service(&self) -> Arc<ServiceState> {
         Arc::default()
     }
@@ -117,7 +117,7 @@ impl<T: super::Codec, F: FnMut()> Callers<Typed<T>> for Collector<F> {
 }
 
 impl<A: Replicable> Standalone<A> {
-    /// As in a replica, a [`load`](Self::load) must follow.
+    /// Creates the core. As in a replica, a call of [`load`](Self::load) must follow.
     pub(crate) fn new(open: impl Fn() -> A + Send + Sync + 'static) -> Standalone<A> {
         let mut application = open();
         let create: Create<Typed<A>> = Box::new(move || Typed(open()));
@@ -153,7 +153,7 @@ impl<A: Replicable> Standalone<A> {
         read(&self.core.state().application().0)
     }
 
-    /// `None` if the application gives none.
+    /// The digest of the state. `None` if the application provides no digest.
     pub(crate) fn digest(&self) -> Option<u64> {
         self.read(|application| application.as_digest()?.digest().ok())
     }
@@ -174,7 +174,7 @@ impl<A: Replicable> Standalone<A> {
         self.core.state().decree()
     }
 
-    /// Fails unless a restart would find this decree, and the time and the clients of the core, in the notes.
+    /// Checks that the stored notes hold `decree`, and the same time and clients as the core, as needed for a restart.
     pub(crate) fn check_notes(&self, note: ReadNote<A>, decree: Decree) -> io::Result<()> {
         let state = self.core.state();
         let note = |key| note(&state.application().0, key);

@@ -1,4 +1,4 @@
-//! Consistent reads: those that begin at about the same time ask the replica together.
+//! Consistent reads. Reads that begin at about the same time share one query to the replica.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -10,14 +10,14 @@ use tokio::sync::mpsc;
 use super::calls::Calls;
 use crate::replica::{Refused, Replica, timer};
 
-/// The most reads that ask together.
+/// The maximum number of reads that share one query.
 const MOST: usize = 4096;
 
-/// Reads get their answers in portions of this size. The queue of a thread of tokio holds that many, and they run while their memory
+/// Reads get their answers in portions of this size. The queue of a thread of tokio holds that many tasks, and they run while their memory
 /// is still in the cache.
 const PORTION: usize = 128;
 
-/// Lets the tasks run that are ready on this thread. Unlike `yield_now` of tokio, this takes no system call.
+/// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this takes no system call.
 async fn give_way() {
     let mut has_given_way = false;
     let once = |context: &mut Context<'_>| {
@@ -30,14 +30,14 @@ async fn give_way() {
     std::future::poll_fn(once).await;
 }
 
-/// The answer of the replica. `None` means that nobody has asked it: the read does that itself.
+/// The answer of the replica. `None` means that the replica was not asked, so the read has to ask by itself.
 type Answer = Option<Result<(), Refused>>;
 
 pub(super) struct Reads {
     replica: Replica,
     timeout: Duration,
     calls: Arc<Calls<Answer>>,
-    /// The numbers of reads for the task that asks. There is none without a runtime of tokio that always runs.
+    /// Sends the call numbers of new reads to the task that asks the replica. `None` without a tokio runtime that is always running.
     begun: Option<mpsc::UnboundedSender<usize>>,
 }
 
@@ -54,7 +54,7 @@ impl Reads {
         Reads { replica, timeout, calls, begun }
     }
 
-    /// When a read fails that begins now.
+    /// The deadline of a read that begins now.
     pub(super) fn deadline(&self) -> Instant {
         timer::deadline(self.timeout)
     }
@@ -64,7 +64,7 @@ impl Reads {
         let mut helper = self.begun.as_ref();
         loop {
             let call = self.calls.begin_until(until);
-            // A lone read saves the two helper tasks.
+            // A lone read asks the replica directly, which avoids the two helper tasks.
             if call.is_alone() || helper.take().is_none_or(|begun| begun.send(call.number()).is_err()) {
                 let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
                 self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
@@ -103,8 +103,8 @@ impl Drop for Group {
     }
 }
 
-/// The reads that have begun and are in no group yet. When the runtime ends, first nobody can add a read, then these end. Those of a
-/// group are left to it: a number that ends twice would answer a later read.
+/// The reads that have begun and are in no group yet. When the runtime ends, the channel is closed first, and then these reads are ended.
+/// Reads in a group are ended only by that group: ending a call number twice could answer a later read that reuses the number.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<Answer>>,
@@ -116,7 +116,7 @@ impl Drop for Begun {
         let mut left = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
         let drain = async { while self.begun.recv_many(&mut left.numbers, MOST).await > 0 {} };
         let mut drain = std::pin::pin!(tokio::task::coop::unconstrained(drain));
-        // It waits only for a caller that is in the middle of sending.
+        // This loop waits only for a caller that is in the middle of sending.
         while drain.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             std::thread::yield_now();
         }
@@ -138,7 +138,7 @@ impl Begun {
                 group.numbers.push(number);
             }
             let runtime = runtime.clone();
-            // A replica that refuses drops the group.
+            // If the replica refuses, it drops the group, and each read then asks by itself.
             let _ = replica.when_current(timeout, move |answer| {
                 // Waking many tasks from the runtime costs far less than from another thread.
                 runtime.spawn(group.end_in_portions(answer));

@@ -1,4 +1,4 @@
-//! Typed commands as requests of the log, and back.
+//! Encodes typed commands as requests for the log, and decodes them again.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use super::Codec;
 use crate::node::replicated::{Kind, Time};
 
-/// Requests are built in pieces of this size, so that most of them need no memory of their own.
+/// Requests are built in shared buffers of this size, so that most of them need no allocation of their own.
 const PIECE: usize = 64 << 10;
 
 thread_local! {
@@ -20,12 +20,12 @@ pub(super) fn wall_time() -> Time {
     Time::reaching(SystemTime::now())
 }
 
-/// All replicas have to apply the same commands, so one that cannot read a command ends.
+/// Decodes a command, or panics. All replicas have to apply the same commands, so a replica must stop if it cannot read a command.
 pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
     C::decode(command).unwrap_or_else(|error| unreadable(&error))
 }
 
-/// The same for a command that must not lose a field [V7-53].
+/// Like `decode`, for a command that must not lose a field [V7-53].
 pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
     let command: C = decode(bytes);
     command.check_whole(bytes).unwrap_or_else(|error| unreadable(&error));
@@ -36,7 +36,7 @@ fn unreadable(error: &io::Error) -> ! {
     panic!("a command that another version of the service has written cannot be read: {error}")
 }
 
-/// Takes the bytes of a request, and refuses those beyond its limit before they need memory.
+/// A writer for a request, which refuses bytes beyond the limit before it allocates memory for them.
 struct Limited<'a>(&'a mut BytesMut, u64);
 
 impl Write for Limited<'_> {
@@ -57,7 +57,7 @@ pub(super) fn too_large() -> io::Error {
     io::Error::other("it is too large")
 }
 
-/// The bytes of a request, of which there may be `limit`. A command that cannot be read again would end every replica, so it is refused.
+/// Encodes a request of at most `limit` bytes. A command that cannot be read again would end every replica, so it is refused.
 pub(super) fn encode<C: Codec>(
     kind: Kind,
     time: Option<Time>,
@@ -65,7 +65,8 @@ pub(super) fn encode<C: Codec>(
     limit: u64,
     wants_seal: bool,
 ) -> io::Result<Bytes> {
-    // The codec is the user's code, and may panic or write a command itself. A destructor may write when its thread has no space any more.
+    // The codec is the user's code, and may panic or write a command itself. A destructor may write a command after its thread's `SPACE`
+    // has been destroyed.
     let mut space = SPACE.try_with(Cell::take).unwrap_or_default();
     if space.capacity() < PIECE / 64 {
         space = BytesMut::with_capacity(PIECE);

@@ -16,7 +16,7 @@ use crate::types::{MemberId, MemberIdError, MemberSet, Node};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub(super) node: Node,
-    /// Where clients reach it.
+    /// Where clients reach the member.
     pub(super) client: String,
 }
 
@@ -35,7 +35,7 @@ pub enum SettingsError {
     /// The address of a member is invalid.
     #[error("address {0:?}: HOST:PORT is expected, with a port from 1 to 65534")]
     Address(String),
-    /// The own id is not among the members.
+    /// This member's id is not among the members.
     #[error("member {0} is not among the members")]
     NotAMember(MemberId),
     /// A named setting is missing, unknown or wrong. The text has its name as it was written.
@@ -62,7 +62,7 @@ impl Member {
     /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`. Commas, semicolons, spaces or line ends separate them.
     ///
     /// # Errors
-    /// With the entry that is wrong.
+    /// The error names the entry that is wrong.
     pub fn list(text: &str) -> Result<Vec<Member>, String> {
         let member = |text: &str| {
             let (id, address) =
@@ -72,9 +72,8 @@ impl Member {
         crate::settings::forms::member_entries(text, |_| false).iter().map(|entry| member(entry)).collect()
     }
 
-    /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the
-    /// next port, or the second one of `HOST:PORT:LEARNPORT`. Every member needs an id and ports of its own. An IPv6 address stands
-    /// in brackets.
+    /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the next port, or the
+    /// learn port in `HOST:PORT:LEARNPORT`. Every member needs an id and ports of its own. An IPv6 address stands in brackets.
     ///
     /// The replica listens on that address, or on loopback for `localhost`. With another name it listens on all IPv4 addresses,
     /// unless the setting `listen` says otherwise.
@@ -93,48 +92,49 @@ impl Member {
         Ok(Member { node, client: String::new() })
     }
 
-    /// Sets where clients reach the member, for instance a URL. The others name it to clients when it leads. What a member is
-    /// given for itself at its start counts; the address in the set is used until it has announced one.
+    /// Sets where clients reach the member, for instance a URL. While the member leads, the other members refer clients to this address.
+    /// The address that a member is given for itself at its start takes precedence. Until the member has announced that address, the
+    /// address in the list of members is used.
     #[must_use]
     pub fn with_client_address(mut self, address: impl Into<String>) -> Member {
         self.client = address.into().replace(['\n', '\r'], " ");
         self
     }
 
-    /// Takes its vote: it applies everything and serves reads, but counts for no majority and never leads.
+    /// Makes the member non-voting: it applies everything and serves reads, but counts for no majority and never leads.
     #[must_use]
     pub fn non_voting(self) -> Member {
         Member { node: self.node.voting(false), ..self }
     }
 
-    /// Whether it has a vote.
+    /// Whether the member has a vote.
     #[must_use]
     pub fn is_voting(&self) -> bool {
         self.node.is_voting()
     }
 
-    /// Its id.
+    /// The id of the member.
     #[must_use]
     pub const fn id(&self) -> MemberId {
         self.node.id
     }
 
-    /// Where clients reach it. Empty if nobody has said it.
+    /// Where clients reach the member. Empty if no address was given.
     #[must_use]
     pub fn client_address(&self) -> &str {
         &self.client
     }
 }
 
-/// The member set with the client addresses in its cookie, which every protocol version carries: one line for each, with the
-/// id first.
+/// The member set with the client addresses in its cookie, which every protocol version carries. The cookie has one line for each address,
+/// with the id first.
 pub(super) fn member_set(members: &[Member]) -> MemberSet {
     let lines = members.iter().filter(|member| !member.client.is_empty());
     let cookie: String = lines.map(|member| format!("{} {}\n", member.node.id, member.client)).collect();
     MemberSet { nodes: members.iter().map(|member| member.node.clone()).collect(), cookie: cookie.into() }
 }
 
-/// The members of a set that [`member_set`] has made, or another program.
+/// The members of a set, with their client addresses. The set may come from [`member_set`] or from another program.
 pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
     let cookie = String::from_utf8_lossy(&set.cookie);
     let client = |node: &Node| {
@@ -153,7 +153,7 @@ pub struct Settings {
     own: Member,
     members: Option<Vec<Member>>,
     adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
-    /// The start runs on a runtime of the library, which is never idle.
+    /// Whether the replica is started on the library's own async runtime, which always runs its tasks.
     pub(super) has_own_runtime: bool,
 }
 
@@ -167,8 +167,8 @@ impl fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Member `id` of a set with these first members. `directory` holds the files. Every member gets the same list. Once the
-    /// directory knows the set, that counts, and the list is ignored.
+    /// Member `id` of a set with these first members. `directory` holds the files. Every member gets the same list. Once the directory
+    /// holds a stored list of members, the given list is ignored.
     ///
     /// # Errors
     /// When the id is invalid or not in the list.
@@ -184,7 +184,8 @@ impl Settings {
     }
 
     /// Settings by name, as in C++ and C#: `directory`, `id`, and either `members` to found a set or `address` to join one. All names of
-    /// docs/SETTINGS.md count, and the environment overrides those. The founders wait for each other, unless a setting says otherwise.
+    /// docs/SETTINGS.md are accepted, and environment variables override those settings. The founders wait for each other, unless a setting
+    /// says otherwise.
     ///
     /// ```
     /// # use rsl_core::replicated::Settings;
@@ -192,7 +193,7 @@ impl Settings {
     /// ```
     ///
     /// # Errors
-    /// When one is missing, unknown or wrong.
+    /// When a setting is missing, unknown or wrong.
     pub fn named(
         pairs: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
     ) -> Result<Settings, SettingsError> {
@@ -200,7 +201,7 @@ impl Settings {
         Named::new(pairs).and_then(|named| named.settings()).map_err(SettingsError::Named)
     }
 
-    /// A replica that waits until the leader adds it with [`add_member`](super::Replicated::add_member).
+    /// Settings for a replica that waits until the leader adds it with [`add_member`](super::Replicated::add_member).
     pub fn joining(directory: impl Into<PathBuf>, own: Member) -> Settings {
         Settings {
             config: ConfigBuilder::for_new_service(directory),
@@ -211,8 +212,8 @@ impl Settings {
         }
     }
 
-    /// A new set begins only when all its first members run. That is safer: otherwise a founder that loses its disk can found the set
-    /// again with one that has not run yet.
+    /// A new set begins only when all its first members run. That is safer: otherwise a founder that loses its disk can create the set a
+    /// second time, together with a founder that has not run yet.
     #[must_use]
     pub fn wait_for_all_founders(self) -> Settings {
         self.setup(|setup| setup.wait_for_all_founders(true))
@@ -247,7 +248,7 @@ impl Settings {
         self
     }
 
-    /// Sets how many bytes the set's [idempotency keys](super::Replicated::write_with_key) may take when this member writes one. There is
+    /// Sets how many bytes the set's [idempotency keys](super::Replicated::write_with_key) may take when this member writes a key. There is
     /// room for one key in each 256 bytes, and half of the bytes are for their answers. Default 512 MiB.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {

@@ -1,4 +1,4 @@
-//! A typed application of either kind, as the core over bytes sees it.
+//! Adapts a typed application, in memory or on disk, to the core, which works with bytes.
 
 use std::convert::Infallible;
 use std::io::{self, Read, Write};
@@ -8,7 +8,8 @@ use std::time::{Duration, Instant, SystemTime};
 use super::{Application, Batch, Codec, Snapshot, StateDigest};
 use crate::node::replicated::{self as untyped, Store, Time, Traits};
 
-/// The size of a state is unknown, but one whose drop takes this long has freed enough blocks to be worth a trim of the heap.
+/// If dropping a state takes this long, it has freed enough memory to be worth trimming the heap. The time stands in for the size of the
+/// state, which is unknown.
 const LARGE_STATE_DROP: Duration = Duration::from_millis(5);
 
 /// What a [`Replicated`](super::Replicated) can hold: every [`Application`], and [`OnDisk`](super::OnDisk). Do not implement it.
@@ -100,7 +101,7 @@ impl<A: Application> Replicable for A {
     }
 }
 
-/// Gives an application or an answer the traits of the core.
+/// A wrapper that implements the core's traits for an application or an answer.
 pub(super) struct Typed<T>(pub(super) T);
 
 pub(super) type State<A> = untyped::State<Typed<A>>;

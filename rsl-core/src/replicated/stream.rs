@@ -19,11 +19,11 @@ const DECODED_AHEAD: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Applied<Command> {
-    /// Its place in the history.
+    /// The position of the command in the log.
     pub position: Position,
-    /// The time of its batch. It advances with each command only for an application that keeps time.
+    /// The time of the command's batch. It advances with each command only for an application that keeps time.
     pub time: SystemTime,
-    /// `None`: the application got only the time, which it had asked for.
+    /// The command. `None` if the application only got a new time, which its alarm had asked for.
     pub command: Option<Command>,
 }
 
@@ -31,17 +31,17 @@ pub struct Applied<Command> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
-    /// This member does not have it any more. Read the state again with [`Replicated::follow`].
+    /// This member no longer has the next command. Read the state again with [`Replicated::follow`].
     #[error("the reader fell behind: this member has the commands from decree {} on", oldest.decree)]
     FellBehind {
-        /// The first position that it has.
+        /// The oldest position that this member still has.
         oldest: Position,
     },
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
-    /// This member has not been current for the [time of a read](super::Settings::read_timeout): it is cut off or removed, or the set has
-    /// no majority. Call again, or continue at another member.
+    /// This member has not been current for the [read timeout](super::Settings::read_timeout): it is cut off or removed, or the set has no
+    /// majority. Call again, or continue at another member.
     #[error("this member has not been up to date for the time of a read: continue at another member")]
     TimedOut,
 }
@@ -50,9 +50,9 @@ pub enum StreamError {
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
-    /// Where to look next, and the commands before that which are decoded already. They come from the decree `taken`.
+    /// The position of the next command to decode. Earlier commands wait decoded in `ready`, and come from the decree `taken`.
     next: Position,
-    /// The history that the first position names, until that is compared with this member's.
+    /// The history that is encoded in the starting position. It is cleared once it has matched this member's history.
     history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
     taken: Option<Arc<AppliedDecree>>,
@@ -65,7 +65,7 @@ impl<A: Replicable> std::fmt::Debug for Stream<A> {
 }
 
 impl<A: Replicable> Stream<A> {
-    /// Waits for the next command. Dropping the future loses none.
+    /// Waits for the next command. Dropping the future loses no command.
     ///
     /// # Errors
     /// When the reader is too slow, this member is cut off, or the replica has ended.
@@ -74,14 +74,14 @@ impl<A: Replicable> Stream<A> {
             return Err(StreamError::FellBehind { oldest: self.replicated.0.machine.core.recent().oldest() });
         }
         self.history = None;
-        // A caller that repeats after an error must not get the next one at once.
+        // Wait before reporting a timeout, so that a caller that retries does not get the next error at once.
         let mut has_waited = false;
         loop {
             if let Some(applied) = self.ready.pop_front() {
                 return Ok(applied);
             }
             let has_ended = self.progress.borrow_and_update().has_ended;
-            // The member may have dropped a decree that the stream has begun.
+            // The member may have dropped a decree that the stream has begun to read.
             let found = match self.taken.as_ref().filter(|decree| self.next < decree.next_position()) {
                 Some(decree) => Ok(Some(Arc::clone(decree))),
                 None => self.replicated.0.machine.core.recent().find(self.next),
@@ -106,25 +106,26 @@ impl<A: Replicable> Stream<A> {
     ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
         let applied = self.next().await?;
         if self.replicated.0.replica.shared().progress.is_refuted() {
-            // Its answers are wrong. The reader gets a state again once the member is repaired.
+            // This member's answers are wrong. The reader gets a state again once the member is repaired.
             return Err(StreamError::FellBehind { oldest: self.next });
         }
         let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
-    /// Where another stream continues this one. It also passes what has no commands, so it stays within what a member keeps.
+    /// The position from which another stream can continue this stream. It also advances over decrees without commands, so that it stays
+    /// within the range that a member keeps.
     #[must_use]
     pub fn position(&self) -> Position {
         self.ready.front().map_or(self.next, |applied| applied.position)
     }
 
-    /// Like [`position`](Self::position), with the name of the history, as a subscription gives it.
+    /// Like [`position`](Self::position), but with the set's history encoded in the position, as for a subscription.
     pub(super) fn named_position(&self) -> Position {
         let at = self.position();
         match (self.history, self.replicated.history()) {
             (Some(given), _) => given.name(at),
-            // Release 1.1.0 would continue at the beginning of the batch.
+            // Given a position with an encoded history, release 1.1.0 would continue at the beginning of the batch.
             (None, Some(own))
                 if at.index == 0 || !self.replicated.0.replica.shared().service.has_earlier_release() =>
             {
@@ -148,8 +149,8 @@ impl<A: Replicable> Stream<A> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// The commands from a position on, at any member. To continue a stream, here or elsewhere, give the [`next`](Position::next)
-    /// of its last position. A member has [its newest commands](super::Settings::stream_memory) since it loaded its state.
+    /// The commands from a position on, at any member. To continue a stream, here or elsewhere, give the [`next`](Position::next) of its
+    /// last position. A member keeps only [its newest commands](super::Settings::stream_memory), and none from before it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
         let (next, history) = History::split(from);

@@ -1,4 +1,4 @@
-//! A command becomes a request when the set has the version that it needs, and this member knows the time.
+//! Turns a command into a request, once the set has the version that the command needs and this member knows the time of the set.
 
 use std::future::pending;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Kind, TooEarly};
 use crate::replica::Refused;
 
-/// How long a write at the leader waits. A new leader needs a round of messages for either.
+/// How long a write at the leader waits for the version or the time of the set. A new leader needs a round of messages for either.
 const AT_LEADER: Duration = Duration::from_secs(3);
 /// The first and the longest pause between two attempts.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
@@ -29,7 +29,7 @@ impl<A: Replicable> Replicated<A> {
         })
     }
 
-    /// The request for a command, or why that has to wait.
+    /// The request for a command, or the reason why the command has to wait.
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let shared = self.0.replica.shared();
         let clocks = || (wall_time(), shared.clock.now());
@@ -47,7 +47,8 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// The request for a command. A write at any member waits for it `until` then; any other only while this member leads.
+    /// Builds the request for a command, and waits if that is not possible yet. A write at any member passes its deadline as `until`. Other
+    /// writes wait only while this member leads.
     pub(super) async fn request(
         &self,
         kind: Kind,
@@ -56,7 +57,7 @@ impl<A: Replicable> Replicated<A> {
     ) -> Result<Bytes, WriteError> {
         match self.try_request(kind, command)? {
             Ok(request) => Ok(request),
-            // Rare waits are boxed, or every call would carry their room through the caches.
+            // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes processor cache.
             Err(_) => Box::pin(self.await_request(kind, command, until)).await,
         }
     }

@@ -1,4 +1,4 @@
-//! A stream that reads the state again by itself whenever it cannot continue, and has the answers too.
+//! A stream of commands and their answers, which reads the state again whenever it cannot continue.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream,
 pub enum Update<State, Command, Answer> {
     /// What was read from the state. It replaces all earlier updates.
     State(State),
-    /// The next command, with its answer. That is `None` without a command, or if it has no encoded form.
+    /// The next command, with its answer. The answer is `None` if there is no command, or if the answer cannot be encoded.
     Applied(Applied<Command>, Option<Answer>),
 }
 
@@ -28,10 +28,10 @@ impl<A: Replicable, Read> fmt::Debug for Subscription<A, Read> {
 }
 
 impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
-    /// Waits for the next update, also through elections. Dropping the future loses none.
+    /// Waits for the next update, also through elections. Dropping the future loses no update.
     ///
     /// # Errors
-    /// [`ReadError::TimedOut`] when this member has not been current for the [time of a read](super::Settings::read_timeout). Call again, or
+    /// [`ReadError::TimedOut`] when this member has not been current for the [read timeout](super::Settings::read_timeout). Call again, or
     /// continue at another member. Also when the replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
         if let Some(from) = self.stream.as_ref().map(Stream::position)
@@ -54,8 +54,8 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
         Ok(Update::State(state))
     }
 
-    /// Where a subscription at any member continues this one. `None` if the next update is the state. Keep both numbers as they are,
-    /// because the index also names the history of the set.
+    /// The position from which this subscription can be resumed at any member. `None` if the next update is the state. Keep both numbers as
+    /// they are, because the index also names the history of the set.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.stream.as_ref().map(Stream::named_position)
@@ -63,9 +63,9 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Yields what `read` makes of the state, and then each later command with its answer. With the position of an earlier subscription
-    /// it continues that one. Whenever this member no longer has the next command, it yields the state again. So it does for the position
-    /// of a subscription from before a recovery or a restore.
+    /// Yields what `read` makes of the state, and then each later command with its answer. With the position of an earlier subscription it
+    /// resumes that subscription. Whenever this member no longer has the next command, it yields the state again. It also yields the state
+    /// if the position is from before a recovery or a restore.
     pub fn subscribe<State, Read: FnMut(&A) -> State>(
         &self,
         from: Option<Position>,

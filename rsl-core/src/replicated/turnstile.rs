@@ -1,7 +1,8 @@
 //! Lets reads wait for a long transaction without blocking their thread.
 //!
-//! A read cannot queue at the lock of the state, and a busy application would take that again before a woken read is polled. So the
-//! execution waits a moment for the reads that it has woken. A future that nobody polls holds it up once, and for that moment only.
+//! A read cannot queue at the lock of the state, and a busy application would take the lock again before a woken read is polled. So the
+//! execution waits a moment for the reads that it has woken. A future that nobody polls delays the execution once, and for that moment
+//! only.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ const OPEN: Duration = Duration::from_millis(50);
 /// A read blocks its thread for this long at most. That is enough for a usual batch, and costs less than a wake-up.
 const SHORT: Duration = Duration::from_millis(1);
 
-/// The execution waits while one exists.
+/// A woken read holds a ticket. The execution waits until all tickets are dropped, for at most `OPEN`.
 pub(super) type Ticket = mpsc::Sender<()>;
 
 #[derive(Debug, Default)]
@@ -29,14 +30,14 @@ impl Turnstile {
         if self.0.lock().is_empty() { SHORT } else { Duration::ZERO }
     }
 
-    /// Queues a read. It has to try the lock again before it waits, because the execution may just have left it.
+    /// Queues a read. The read has to try the lock again before it waits, because the execution may just have released the lock.
     pub(super) fn queue(&self) -> oneshot::Receiver<Ticket> {
         let (sender, ticket) = oneshot::channel();
         self.0.lock().push(sender);
         ticket
     }
 
-    /// To be held around everything that locks the state for a change.
+    /// Returns a guard, which the caller must hold whenever it locks the state for a change.
     pub(super) const fn close(&self) -> Closed<'_> {
         Closed(self)
     }
@@ -49,7 +50,7 @@ impl Drop for Closed<'_> {
             return;
         }
         let (ticket, returned) = mpsc::channel();
-        // A read may have been given up.
+        // Sending fails if the caller has abandoned its read.
         waiting.into_iter().for_each(|read| drop(read.send(ticket.clone())));
         drop(ticket);
         let _ = returned.recv_timeout(OPEN);

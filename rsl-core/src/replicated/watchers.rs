@@ -1,4 +1,4 @@
-//! Gives the program its own copies of a member's progress. A borrowed value locks its channel, and the member must not wait for that.
+//! Gives the program its own copies of a member's progress. A borrowed value locks its channel, and the member must not wait for that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +11,13 @@ use super::Progress;
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Those that the thread has not taken yet.
+    /// The channels of new watchers that the copying thread has not picked up yet.
     added: Mutex<Vec<watch::Sender<Progress>>>,
     is_watched: AtomicBool,
     is_closed: AtomicBool,
 }
 
-/// The thread begins with the first watcher.
+/// The watchers of a member's progress. The thread that serves them starts when the first watcher is added.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     shared: Arc<Shared>,
@@ -37,7 +37,7 @@ impl Watchers {
         };
         let (sender, receiver) = watch::channel(*source.borrow());
         let mut added = self.shared.added.lock();
-        // Another watcher may hold the thread up for long.
+        // Remove closed channels here too, because another watcher may block the copying thread for a long time.
         if added.len() == added.capacity() {
             added.retain(|sender| !sender.is_closed());
         }
@@ -47,7 +47,7 @@ impl Watchers {
         receiver
     }
 
-    /// The progress has changed.
+    /// Tells the copying thread that the progress has changed.
     pub(super) fn wake(&self) {
         if self.shared.is_watched.load(Ordering::SeqCst) {
             self.thread.get().into_iter().flatten().for_each(Thread::unpark);
@@ -69,7 +69,7 @@ impl Shared {
             let is_last = self.is_closed.load(Ordering::SeqCst);
             senders.append(&mut self.added.lock());
             senders.retain(|sender| !sender.is_closed());
-            // Before the look, so that no change comes between the two unnoticed.
+            // Set the flag before reading the progress, so that a change between the two steps is not missed.
             self.is_watched.store(!senders.is_empty(), Ordering::SeqCst);
             let now = *source.borrow();
             for sender in &senders {

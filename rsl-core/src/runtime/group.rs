@@ -34,7 +34,7 @@ struct Counted<B, P> {
     name: &'static str,
     body: B,
     panicked: Option<P>,
-    /// This is dropped last.
+    /// This field is dropped last.
     _membership: Membership,
 }
 
@@ -66,7 +66,7 @@ impl ThreadGroup {
             name,
             priority,
             Box::new(move || {
-                // This is dropped last, even if the thread never runs.
+                // The membership is dropped last, even if the thread never runs.
                 let _membership = membership;
                 if let Err(text) = catch_panic(&name_in_report, body) {
                     panicked(text);
@@ -75,7 +75,7 @@ impl ThreadGroup {
         )
     }
 
-    /// Creates a task that counts as a thread of the group until it has ended. `body` returns whether it has.
+    /// Creates a task that counts as a thread of the group until it has ended. `body` returns whether the task has ended.
     pub(crate) fn task(
         &self,
         workers: &Arc<Workers>,

@@ -23,10 +23,10 @@ pub(crate) trait Journaled: Send + Sync {
     /// Writes the waiting records to the log and adds them to the journal.
     fn add_to(&self, journal: &mut Journal, key: JournalKey);
 
-    /// The journal has committed these records, or failed to.
+    /// Tells the log whether the journal has committed the records that `add_to` added.
     fn committed(&self, result: Result<(), &io::Error>);
 
-    /// The journal cannot make its records durable.
+    /// Tells the log that the journal cannot make the log's records durable.
     fn failed(&self, error: &io::Error);
 }
 
@@ -41,9 +41,9 @@ pub(crate) struct OpenJournal {
     /// Held during a commit. `None` after a failure.
     files: Mutex<Option<JournalFiles>>,
     has_failed: AtomicBool,
-    /// Commits for a shared journal. Without it, the writer of the only log does.
+    /// The worker and the task that commit a shared journal. If `None`, the journal has only one log, whose writer commits.
     writer: Option<(Arc<Workers>, Arc<Task>)>,
-    /// Sync the logs of a full file.
+    /// The workers that sync the logs whose records are in a full journal file.
     releasers: Arc<Workers>,
 }
 
@@ -51,14 +51,14 @@ pub(crate) struct OpenJournal {
 struct Queue {
     /// The logs with waiting records, each once.
     waiting: Vec<(JournalKey, Arc<dyn Journaled>)>,
-    /// The runs that have ended in order.
+    /// The keys of the replicas that have stopped cleanly since the last commit.
     left: Vec<JournalKey>,
     members: BTreeMap<JournalKey, Weak<dyn Journaled>>,
 }
 
 struct JournalFiles {
     journal: Journal,
-    /// Brings the file before the present one when its logs are synced.
+    /// Receives the previous journal file for reuse, once the logs with records in that file are synced.
     releasing: Option<Receiver<SpareJournal>>,
 }
 
@@ -97,7 +97,7 @@ impl OpenJournal {
         self.directory == directory && Arc::ptr_eq(&self.disk, disk)
     }
 
-    /// Whether it has given up its directory after an error.
+    /// Whether the journal has released its directory after an error.
     pub(super) fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::SeqCst)
     }
@@ -106,12 +106,12 @@ impl OpenJournal {
         self.writer.iter().for_each(|(workers, _)| workers.dismiss());
     }
 
-    /// Whether it commits on a thread of its own.
+    /// Whether the journal commits on a thread of its own.
     pub(crate) const fn is_shared(&self) -> bool {
         self.writer.is_some()
     }
 
-    /// Adds the log of a run.
+    /// Registers the log of a replica that has started.
     pub(crate) fn enter(&self, key: JournalKey, member: Weak<dyn Journaled>) {
         self.queue.lock().members.insert(key, member);
     }
@@ -122,7 +122,7 @@ impl OpenJournal {
         self.commit();
     }
 
-    /// The run has ended, and its logs are synced.
+    /// Unregisters a replica that has stopped and has synced its logs.
     pub(crate) fn leave(&self, key: JournalKey) {
         let mut queue = self.queue.lock();
         queue.members.remove(&key);
@@ -138,8 +138,8 @@ impl OpenJournal {
         }
     }
 
-    /// Notes the runs that have ended, so that the next process needs nothing from the journal. That happens on its own thread,
-    /// because the caller may be a commit.
+    /// Records which replicas have stopped, so that the next process needs nothing from the journal. The journal's own thread does this
+    /// work, because the caller may be inside a commit.
     pub(super) fn close(self: Arc<Self>) {
         let Some((workers, _)) = self.writer.clone() else { return };
         if let Err(error) = workers.run(Box::new(move || while self.commit_round() {})) {
@@ -147,7 +147,7 @@ impl OpenJournal {
         }
     }
 
-    /// Commits what waits, and tells the logs. Returns whether there was anything.
+    /// Commits the waiting records, and tells their logs the result. Returns whether there was anything to commit.
     fn commit_round(&self) -> bool {
         let mut files = self.files.lock();
         let mut queue = self.queue.lock();
@@ -161,7 +161,7 @@ impl OpenJournal {
             None => Err(io::Error::other("an earlier write to the journal failed")),
         };
         if let Err(error) = &committed {
-            // Replicas that start again open it anew.
+            // Close the journal. Replicas that restart will open it again.
             if files.take().is_some() {
                 tracing::error!(%error, journal = %self.directory.display(), "the journal cannot be written");
             }
@@ -190,7 +190,8 @@ impl OpenJournal {
         waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
         left.into_iter().for_each(|key| files.journal.leave(key));
         files.journal.commit()?;
-        // This may be the loop's thread, which the other thread replaces only while the write lasts.
+        // Rotate before the write is reported as done: this may be the event loop's thread, and another thread stands in for it only during
+        // the write.
         if !self.is_shared() {
             self.rotate(files);
         }
@@ -218,7 +219,7 @@ impl StartJournal for OpenJournal {
     }
 }
 
-/// Releases a full file on a worker thread.
+/// Releases a full journal file on a worker thread.
 struct OnWorker<'a> {
     journal: &'a OpenJournal,
     releasing: &'a mut Option<Receiver<SpareJournal>>,

@@ -58,7 +58,7 @@ impl<T: Send + 'static> LogThread<T> {
         let theirs = Arc::clone(&progress);
         let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
             run(&lines, &theirs, write);
-            // `write` is dropped by now, which may block too. That counts as one more line.
+            // `run` has dropped `write` by now. That drop may block too, so it counts as one more line for `join` to wait for.
             *theirs.written.lock() += 1;
             theirs.changed.notify_all();
         })?;
@@ -94,7 +94,7 @@ impl<T: Send + 'static> LogThread<T> {
         let Queue { sender, sent, .. } = self.queue.into_inner();
         drop(sender);
         if self.progress.wait(sent + 1, patience) {
-            // The thread has printed its panic.
+            // If the thread has panicked, it has already printed the panic.
             let _ = self.thread.join();
         }
     }

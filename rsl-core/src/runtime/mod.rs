@@ -29,15 +29,15 @@ use crate::storage::{Disk, LockError, OsDisk};
 use crate::threads::event_loop::EventLoops;
 use crate::threads::{Threads, Workers};
 
-/// Whether the replicas of a runtime share their threads. One replica is fastest with its own, and many are with shared ones.
-/// [`Setup::shared_threads`](crate::replica::Setup::shared_threads) decides for a single replica.
+/// Whether the replicas of a runtime share their threads. A single replica is fastest with its own threads, and many replicas are fastest
+/// with shared threads. [`Setup::shared_threads`](crate::replica::Setup::shared_threads) decides for a single replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sharing {
-    /// A replica gets its own threads if no other one has any when it starts.
+    /// A replica gets its own threads if, when it starts, no other replica has threads of its own.
     #[default]
     AllButFirst,
-    /// All replicas share.
+    /// All replicas share their threads.
     All,
     /// Every replica has its own threads.
     None,
@@ -51,18 +51,18 @@ pub struct Runtime(pub(crate) Arc<Parts>);
 pub(crate) struct Parts {
     sharing: Sharing,
     with_own_threads: AtomicUsize,
-    /// The number of first starts under way.
+    /// The number of replicas that are starting, not counting restarts in place.
     starting: AtomicUsize,
     is_closed: AtomicBool,
     pub(crate) threads: Arc<Threads>,
     pub(crate) event_loops: EventLoops,
     pub(crate) callbacks: Arc<Workers>,
-    /// Write the logs. Syncs that run at the same time take less than one after the other.
+    /// The workers that write the logs. Concurrent syncs take less time than consecutive syncs.
     pub(crate) logs: Arc<Workers>,
     pub(crate) transfers: Arc<Workers>,
-    /// Answer on the learn ports.
+    /// The workers that answer requests on the learn ports.
     pub(crate) answers: Arc<Workers>,
-    /// End replicas, which waits for their callbacks.
+    /// The workers that stop replicas. Stopping a replica waits for its callbacks.
     pub(crate) endings: Arc<Workers>,
     journals: Mutex<Vec<Arc<OpenJournal>>>,
     /// `None` if the system has no random numbers.
@@ -109,10 +109,10 @@ impl Runtime {
         PROCESS.clone()
     }
 
-    /// Unloads all its replicas, ends its threads and releases its journals. No replica starts on it afterwards.
+    /// Unloads all replicas of the runtime, ends its threads and releases its journals. No replica starts on it afterwards.
     ///
     /// # Errors
-    /// What still runs after `timeout`: a callback or a disk may hang. The call may be repeated.
+    /// The error lists what still runs after `timeout`: a callback or a disk may hang. The call may be repeated.
     pub fn close(&self, timeout: Duration) -> Result<(), Vec<String>> {
         let parts = &self.0;
         parts.is_closed.store(true, Ordering::SeqCst);
@@ -128,13 +128,14 @@ impl Runtime {
         })
     }
 
-    /// Counts a first start until the result is dropped. `None` if the runtime is closed.
+    /// Counts a replica as starting until the result is dropped. `None` if the runtime is closed.
     pub(crate) fn admit(&self) -> Option<Counted> {
         let (counted, _) = Counted::new(self, |parts| &parts.starting);
         (!self.0.is_closed.load(Ordering::SeqCst)).then_some(counted)
     }
 
-    /// Counts a replica with threads of its own. `None` if it has to share: because it `wants` to, or the runtime says so.
+    /// Counts a replica as having its own threads. Returns `None` if the replica has to share threads, because `wants` or the runtime's
+    /// policy says so.
     pub(crate) fn own_threads(&self, wants: Option<bool>) -> Option<Counted> {
         let (counted, others) = Counted::new(self, |parts| &parts.with_own_threads);
         let shares = wants.unwrap_or(match self.0.sharing {
@@ -142,11 +143,11 @@ impl Runtime {
             Sharing::All => true,
             Sharing::None => false,
         });
-        // The tokens of an event loop need 64 bits.
+        // Shared event loops need 64-bit tokens, so on a narrower system every replica gets its own threads.
         (!shares || usize::BITS < u64::BITS).then_some(counted)
     }
 
-    /// The shared journal in this directory. The first call opens it, and so does the first one after it has failed.
+    /// The shared journal in this directory. The first call opens it, and so does the first call after the journal has failed.
     pub(crate) fn journal(
         &self,
         disk: &Arc<dyn Disk>,
@@ -176,7 +177,7 @@ impl Parts {
         self.journals.lock().iter().for_each(|journal| journal.dismiss());
     }
 
-    /// Gives everything up, when no replica is left.
+    /// Releases the threads and the journals, once no replica is left.
     fn release(&self) {
         self.threads.close();
         self.dismiss();
@@ -190,11 +191,11 @@ impl Drop for Parts {
     }
 }
 
-/// Counts in a number of the runtime until it is dropped.
+/// A guard that adds one to a counter of the runtime until the guard is dropped.
 pub(crate) struct Counted(Runtime, fn(&Parts) -> &AtomicUsize);
 
 impl Counted {
-    /// Also returns the number before.
+    /// Increments the counter. Returns the guard and the previous count.
     fn new(runtime: &Runtime, number: fn(&Parts) -> &AtomicUsize) -> (Counted, usize) {
         (Counted(runtime.clone(), number), number(&runtime.0).fetch_add(1, Ordering::SeqCst))
     }
@@ -210,7 +211,7 @@ impl Drop for Counted {
 /// Call it after the last replica has ended. Later replicas start the threads again.
 ///
 /// # Errors
-/// The names of the threads that still run after `timeout`: those of a replica, or one that waits for a disk.
+/// The names of the threads that still run after `timeout`: the threads of a replica, or a thread that waits for a disk.
 pub fn end_idle_threads(timeout: Duration) -> Result<(), Vec<String>> {
     let runtime = Runtime::process();
     until_none_left(timeout, || {

@@ -1,4 +1,4 @@
-//! Threads that look for work all the time, so that nothing waits until they wake up.
+//! Threads that poll for work instead of sleeping, so that no work has to wait for a wake-up.
 
 /// The size of the system's affinity mask. `core_affinity` panics at higher numbers.
 const PROCESSORS: usize = if cfg!(windows) { usize::BITS as usize } else { 1024 };
@@ -10,7 +10,7 @@ pub(crate) enum Poller {
     Execution,
 }
 
-/// Keeps the calling thread on its one of these processors, if there are any.
+/// Pins the calling thread to the entry of `processors` that belongs to `thread`. Does nothing if the list is empty.
 pub(crate) fn pin(processors: &[usize], thread: Poller) {
     let Some(&id) = processors.iter().cycle().nth(thread as usize) else { return };
     if id >= PROCESSORS || !core_affinity::set_for_current(core_affinity::CoreId { id }) {

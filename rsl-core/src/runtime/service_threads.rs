@@ -1,18 +1,18 @@
-//! The threads on which a service's own code runs: their stack, and for how long one has been in that code.
+//! The threads on which a service's own code runs: their stack size, and how long a thread has been in that code.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-/// 0 leaves the choice to the standard library.
+/// The stack size in bytes. 0 leaves the choice to the standard library.
 static STACK: AtomicUsize = AtomicUsize::new(0);
 
-/// Gives such threads this stack from now on. C++ and .NET expect more than Rust does.
+/// Sets the stack size of new threads that run the service's code. C++ and .NET expect a larger stack than Rust does.
 pub fn set_service_stack(bytes: usize) {
     STACK.store(bytes, Ordering::Relaxed);
 }
 
-/// A thread that may call the service.
+/// A builder for a thread that may call the service.
 pub fn service_thread(name: &str) -> Builder {
     let builder = Builder::new().name(name.to_owned());
     match STACK.load(Ordering::Relaxed) {
@@ -25,7 +25,7 @@ pub fn service_thread(name: &str) -> Builder {
 #[derive(Debug)]
 pub struct Stopwatch {
     created: Instant,
-    /// In milliseconds since then, and `u64::MAX` between calls.
+    /// When the current call began, in milliseconds since `created`. `u64::MAX` between calls.
     since: AtomicU64,
 }
 
@@ -36,7 +36,7 @@ impl Default for Stopwatch {
 }
 
 impl Stopwatch {
-    /// Makes a call.
+    /// Runs `call` with the stopwatch running.
     pub fn time(&self, call: impl FnOnce()) {
         self.since.store(self.now(), Ordering::Relaxed);
         call();

@@ -1,4 +1,4 @@
-//! Who creates the threads that run callbacks.
+//! Ways to create the threads that run callbacks.
 
 use std::fmt;
 use std::io;
@@ -38,7 +38,7 @@ impl ThreadSpawner for NativeThreads {
     }
 }
 
-/// Like [`NativeThreads`], with a stack of so many bytes.
+/// Like [`NativeThreads`], with a stack of the given number of bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadsWithStack(pub usize);
 
@@ -48,14 +48,14 @@ impl ThreadSpawner for ThreadsWithStack {
     }
 }
 
-/// A thread of the runtime for each body.
+/// Starts a new thread of the runtime for each `body`.
 impl ThreadSpawner for Threads {
     fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         self.start(service_thread(name), body)
     }
 }
 
-/// The threads that replicas share.
+/// Runs each `body` on the worker threads that replicas share.
 impl ThreadSpawner for Arc<Workers> {
     fn spawn(&self, _name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         self.run(body)

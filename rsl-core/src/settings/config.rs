@@ -72,8 +72,8 @@ impl ConfigBuilder {
         ConfigBuilder(Config::defaults(working_dir.into()))
     }
 
-    /// The defaults for a new service: a failed primary is replaced within a second, and the replica asks the
-    /// application about no message. All other parameters have their legacy defaults.
+    /// The defaults for a new service: a failed primary is replaced within a second, and the replica never asks the application whether to
+    /// accept a message. All other parameters have their legacy defaults.
     pub fn for_new_service(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         let mut builder = ConfigBuilder::new(working_dir);
         builder.0.for_new_service(|setting| setting.is_parameter);
@@ -105,7 +105,7 @@ impl Config {
         &self.working_dir
     }
 
-    /// The size of the chosen votes that stay in memory until their execution.
+    /// The maximum total size of the committed log entries that stay in memory until their execution.
     #[must_use]
     pub const fn execution_queue_limit(&self) -> ByteSize {
         if self.execution_queue_size.as_bytes() == 0 { self.max_cache_len } else { self.execution_queue_size }

@@ -20,7 +20,7 @@ macro_rules! group {
     };
 }
 
-/// The method of `Setup` for an option, if the table names its argument.
+/// Generates the method of `Setup` for an option, if the table names its argument.
 macro_rules! setter {
     ($(#[$doc:meta])* $name:ident) => {};
     ($(#[$doc:meta])* $name:ident $argument:ty) => {
@@ -34,7 +34,7 @@ macro_rules! setter {
     };
 }
 
-/// See the table for the form of a row.
+/// Generates the fields, the methods and the list of all settings. `table.rs` describes the form of a row.
 macro_rules! settings {
     (
         parameters { $(

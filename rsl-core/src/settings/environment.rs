@@ -21,7 +21,7 @@ pub fn unknown_variables() -> Vec<String> {
 /// name.
 fn doubt(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
-    // With two underscores it is a key of a .NET configuration, such as `Rsl__Id`.
+    // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
     let rest = capitals.strip_prefix("RSL_").filter(|rest| !rest.starts_with('_'))?;
     let name = if cfg!(windows) { &capitals } else { written };
     let meant = Setting::find(rest).or_else(|| Setting::find(rest.strip_suffix("_DIR")?));
@@ -42,8 +42,8 @@ impl Setup {
     /// variable that changes a value is logged, as a warning if the program has chosen that value. A variable with an
     /// unknown name or a wrong value is logged and ignored.
     ///
-    /// The start reads the variables for TLS, and fails if their values are wrong. It ignores them with a warning if the program turns
-    /// TLS on itself, by a call or by a setting, or has set the same setting.
+    /// The variables for TLS are read when the replica starts, and a wrong value makes the start fail. They are ignored with a warning if
+    /// the program turns TLS on itself, by a call or by a setting, or has set the same setting.
     #[must_use]
     pub fn environment(self) -> Setup {
         unknown_variables().iter().for_each(|warning| tracing::warn!("{warning}"));

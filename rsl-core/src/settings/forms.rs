@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::value::Value;
 use crate::types::{MemberId, NON_VOTING, Node};
 
-/// Where a replica is: `HOST:PORT[:LEARNPORT][/NAME]`. The host is an IPv4 address, an IPv6 address in brackets, or a name. The name
-/// at the end goes with an IPv4 address.
+/// Where a replica is: `HOST:PORT[:LEARNPORT][/NAME]`. The host is an IPv4 address, an IPv6 address in brackets, or a name. `/NAME` gives
+/// the host name for an IPv4 address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Unspecified if the host is a name or an IPv6 address.
@@ -119,7 +119,7 @@ fn is_separator(found: char) -> bool {
     found.is_whitespace() || ",;".contains(found)
 }
 
-/// Strips the spaces and quotes around a text, also those of a word processor.
+/// Strips the spaces and quotes around a text, including the typographic quotes of a word processor.
 #[must_use]
 pub fn unquoted(text: &str) -> &str {
     text.trim_matches(|found: char| {
@@ -154,13 +154,13 @@ pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Vec<String> {
 /// Reads a time with a unit, such as `10s` or `1 min 30 s`.
 ///
 /// # Errors
-/// With what a time looks like.
+/// The error describes what a valid time looks like.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
     Duration::parse(text.trim()).ok().flatten().ok_or(Duration::FORM)
 }
 
-/// Warnings about members that are probably mistyped. They are no errors, because the legacy library takes such sets, and an
-/// application may resolve its members to other addresses.
+/// Warnings about members that are probably mistyped. They are not errors, because the legacy library accepts such sets, and an application
+/// may resolve its members to other addresses.
 #[must_use]
 pub fn doubts(nodes: &[Node]) -> Vec<String> {
     let (mut doubts, mut users) = (Vec::new(), BTreeMap::new());
@@ -198,7 +198,7 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
     doubts
 }
 
-/// Logs the [`doubts`].
+/// Logs the warnings that [`doubts`] returns.
 pub(crate) fn warn_about(nodes: &[Node]) {
     doubts(nodes).iter().for_each(|doubt| tracing::warn!("{doubt}"));
 }

@@ -46,38 +46,38 @@ pub enum Group {
     Hardware,
     /// Accepted only because the legacy library has them.
     NoEffect,
-    /// For `Replicated` alone. Their methods belong to its `Settings`.
+    /// Settings that only `Replicated` uses. Their methods are in `replicated::Settings`.
     Replicated,
 }
 
 /// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not set".
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Its name, which is also that of its method.
+    /// The name of the setting, which is also the name of its method.
     pub name: &'static str,
     /// The default of ported services.
     pub default: &'static str,
-    /// The default of new services, if it is another one.
+    /// The default of new services, if it differs from `default`.
     pub for_new_services: Option<&'static str>,
     /// The lowest and the highest value.
     pub range: Option<(&'static str, &'static str)>,
-    /// The legacy name, or an earlier one. If it ends in `Sec`, `MB` or `GB`, it takes a number of that unit.
+    /// The legacy name, or an earlier one. If this name ends in `Sec`, `MB` or `GB`, its value is a number in that unit.
     pub other_name: Option<&'static str>,
     /// What a value looks like.
     pub form: &'static str,
     /// The value that the setting takes when it is given as a flag without a value.
     pub alone: Option<&'static str>,
-    /// Where the manual lists it.
+    /// Where the manual lists the setting.
     pub group: Group,
     about: &'static str,
-    /// Whether its method belongs to [`ConfigBuilder`].
+    /// Whether the setting's method belongs to [`ConfigBuilder`].
     is_parameter: bool,
     store: fn(&mut Config, &OsStr, Range) -> Result<(), Bad>,
-    /// Its value in a configuration, for the log.
+    /// Formats the setting's value in a configuration, for the diagnostic log.
     show: fn(&Config) -> String,
 }
 
-/// A name without what differs between languages: letter case, `-`, `_` and the `m_` of C++.
+/// Normalizes a name by removing what differs between languages: letter case, `-`, `_` and the `m_` of C++.
 pub(crate) fn letters(name: &str) -> String {
     let name = name.trim().to_lowercase();
     name.strip_prefix("m_").unwrap_or(&name).replace(['-', '_'], "")
@@ -92,7 +92,7 @@ impl Setting {
         parts.fold(first, |text, part| text + part.split_once(']').map_or(part, |(_, rest)| rest))
     }
 
-    /// The environment variable that [`Setup::environment`] reads for it.
+    /// The environment variable that [`Setup::environment`] reads for this setting.
     #[must_use]
     pub fn variable(&self) -> String {
         format!("RSL_{}", self.name.to_uppercase())

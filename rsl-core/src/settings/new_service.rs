@@ -84,8 +84,8 @@ impl Config {
         self.new_defaults.contains(Row::fast_failover)
     }
 
-    /// The longest pause between two votes. Without fast fail-over, votes may be the only sign that a primary lives. So
-    /// the default of new services is cut to a third of a short election delay.
+    /// The longest pause between two log entries. Without fast fail-over, log entries may be the only sign that a primary is alive. So the
+    /// default of new services is cut to a third of a short election delay.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
         let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {

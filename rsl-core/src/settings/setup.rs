@@ -21,11 +21,12 @@ use crate::types::{MemberId, MemberSet, Node, ProtocolVersion};
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub(crate) config: Config,
-    /// The working directory as the program has named it. The start makes the one in `config` absolute.
+    /// The working directory as the program has named it. The path in `config` is made absolute when the replica starts.
     pub(crate) given_dir: PathBuf,
     /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
-    /// The rows and the values of the environment variables for TLS. Only the start knows whether the program has TLS of its own.
+    /// The rows and the values of the environment variables for TLS. They are applied when the replica starts, because only then is it
+    /// known whether the program has TLS of its own.
     pub(crate) tls_variables: Vec<(usize, OsString)>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
@@ -34,7 +35,7 @@ pub struct Setup {
     pub(crate) client_address: Option<bytes::Bytes>,
     pub(crate) runtime: Runtime,
     pub(crate) tls: Tls,
-    /// `None`: the threads of the runtime.
+    /// Creates the threads that run callbacks. If `None`, the runtime provides them.
     pub(crate) spawner: Option<Arc<dyn ThreadSpawner>>,
     /// A journal of this replica alone, and the disk that holds it.
     pub(crate) own_journal: Option<(FileSystem, PathBuf)>,
@@ -42,7 +43,7 @@ pub struct Setup {
     /// For tests: trunks that replace those of the runtime. `disk` replaces the runtime's disk in the same way.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) disk: Option<FileSystem>,
-    /// For tests: the members that this one does not hear.
+    /// For tests: the members from which this member receives no messages.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
     /// For the C ABI: the number of the callback that receives this replica's diagnostic log.
     pub(crate) log: Option<u32>,
@@ -88,9 +89,9 @@ impl Setup {
         .within_memory()
     }
 
-    /// The options for a new service, whose members all use this library: the replica restarts in place when it has copied a
-    /// checkpoint, asks the application about no message, writes its log over preallocated zeroes, and repairs it.
-    /// It has [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
+    /// The options for a new service, whose members all use this library: the replica restarts in place when it has copied a checkpoint,
+    /// never asks the application whether to accept a message, writes its log over preallocated zeroes, and repairs a damaged log. The
+    /// replica uses [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
     /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
     #[must_use]
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
@@ -104,13 +105,13 @@ impl Setup {
         self.given_dir.clone_from(&self.config.working_dir);
         let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
         let own_journal = self.own_journal.as_mut().map(|(_, path)| path);
-        // Another disk may have paths of its own.
+        // A disk that a test has substituted may interpret paths in its own way.
         if self.disk.is_none() {
             for path in [Some(working_dir), journal.as_mut(), memory_journal.as_mut(), own_journal]
                 .into_iter()
                 .flatten()
             {
-                // The start reports a path that cannot be used.
+                // An unusable path is kept, and is reported when the replica starts.
                 *path = std::path::absolute(&*path).unwrap_or_else(|_| path.clone());
             }
         }
@@ -126,8 +127,8 @@ impl Setup {
         self
     }
 
-    /// For the C ABI: as [`with_new_service_defaults`](Self::with_new_service_defaults), but only those that change no callback's
-    /// contract.
+    /// For the C ABI: as [`with_new_service_defaults`](Self::with_new_service_defaults), but takes only the defaults that change no
+    /// callback's contract.
     #[doc(hidden)]
     #[must_use]
     pub fn with_fast_defaults(mut self) -> Setup {
@@ -168,7 +169,7 @@ impl Setup {
         &self.config
     }
 
-    /// Sets whose threads, journal, trunks and metrics the replica uses. Default: [`Runtime::process`].
+    /// Sets the runtime whose threads, journal, trunks and metrics the replica uses. Default: [`Runtime::process`].
     #[must_use]
     pub fn runtime(mut self, runtime: &Runtime) -> Setup {
         self.runtime = runtime.clone();
@@ -183,8 +184,8 @@ impl Setup {
         self
     }
 
-    /// Sets the TLS settings of this replica. Default: those of the process, [`Tls::process`]. The settings `tls_thumbprints` and
-    /// `tls_subjects` replace both if the program sets them. Environment variables do not replace a TLS that is on.
+    /// Sets the TLS settings of this replica. Default: the TLS settings of the process, [`Tls::process`]. The settings `tls_thumbprints`
+    /// and `tls_subjects` replace both if the program sets them. Environment variables are ignored if TLS is already on.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Setup {
         self.tls = tls;
@@ -202,9 +203,9 @@ impl Setup {
     /// then need one sync together, not one each. It should be on the same disk as the data, and only one process can use it.
     /// The replica shares its threads with others, whatever [`shared_threads`](Self::shared_threads) says.
     ///
-    /// Each replica has its usual log files. **After a power failure** they may lack records that only the journal contains.
-    /// The next start with this library adds them, with or without this setting, as long as the journal is there. A legacy
-    /// replica or an earlier release would not. Default: no journal.
+    /// Each replica has its usual log files. **After a power failure** these files may lack records that only the journal contains. The
+    /// next start with this library restores those records, with or without this setting, as long as the journal is there. A legacy replica
+    /// or an earlier release would not restore them. Default: no journal.
     #[must_use]
     pub fn journal(mut self, directory: impl Into<PathBuf>) -> Setup {
         self.config.journal = Some(directory.into());
@@ -220,8 +221,8 @@ impl Setup {
         self
     }
 
-    /// Sends packets through lanes of this kind to the members that have them too: RDMA, with the crate `rsl-rdma`. Logs and
-    /// checkpoints are copied the same way. All else goes over TCP, and so does everything when a lane fails. Default: none.
+    /// Sends packets through another transport (lanes) to the members that have the same transport: RDMA, with the crate `rsl-rdma`. Logs
+    /// and checkpoints are copied the same way. All else goes over TCP, and so does everything when a lane fails. Default: none.
     #[must_use]
     pub fn lanes(mut self, lanes: Arc<dyn Lanes>) -> Setup {
         self.lanes = Some(lanes);
@@ -237,10 +238,10 @@ impl Setup {
         self
     }
 
-    /// Lets two threads of the replica look for work all the time, so that a request never waits until one wakes up. **Each takes a
-    /// whole processor**, also while nothing happens: name processors that nothing else uses, or none to leave the choice to the
-    /// system. It pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its threads
-    /// with others ignores it. Default: the threads sleep.
+    /// Lets two threads of the replica look for work all the time, so that a request never waits for a thread to wake up. **Each takes a
+    /// whole processor**, also while nothing happens: name processors that nothing else uses, or none to leave the choice to the system.
+    /// Polling pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its threads with
+    /// others ignores this setting. Default: the threads sleep.
     #[must_use]
     pub fn polling(mut self, processors: impl IntoIterator<Item = usize>) -> Setup {
         self.config.polling = Some(processors.into_iter().collect());

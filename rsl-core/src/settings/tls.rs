@@ -6,7 +6,7 @@ use super::value::{Bad, Value};
 use super::{ALL, Config, ConfigError, Setting, Setup};
 use crate::net::tls::Tls;
 
-/// The digits of the shortest thumbprint.
+/// The number of digits of the shortest thumbprint.
 const SHA1_DIGITS: usize = 40;
 
 /// Thumbprints as they were written, so that an error can name a wrong character.
@@ -19,7 +19,7 @@ impl Value for Thumbprints {
     fn parse(text: &str) -> Result<Option<Thumbprints>, Bad> {
         let mut list = Vec::new();
         for item in items(text, &[',', ';', '\n'])? {
-            // Spaces may stand between thumbprints, or between the bytes of one.
+            // Spaces may stand between thumbprints, or between the bytes of one thumbprint.
             if item.split_whitespace().all(|word| word.len() >= SHA1_DIGITS) {
                 list.extend(item.split_whitespace().map(str::to_owned));
             } else {
@@ -96,7 +96,7 @@ pub fn configure_tls<'a>(
 }
 
 impl Setup {
-    /// Gives the replica a TLS of its own, if its settings ask for one.
+    /// Gives the replica its own TLS configuration, if its settings ask for TLS.
     pub(crate) fn with_named_tls(mut self) -> Result<Setup, ConfigError> {
         self.take_tls_variables()?;
         if self.config.asks_for_tls()? {
@@ -155,7 +155,7 @@ impl Config {
         if let Some(Source(source)) = &self.tls_certificates {
             source.parse().and_then(|source| tls.set_source(source)).map_err(refused)?;
         }
-        // A subject outlives each of its certificates, so dates and revocations have to count.
+        // A subject outlives each of its certificates, so dates and revocations have to be checked.
         let validate_chain = self.tls_validate_chain.unwrap_or(self.tls_subjects.is_some());
         tls.set_accepted(&crate::net::tls::Accepted {
             thumbprints: self.tls_thumbprints.as_ref().map_or(&[], |list| &list.0),

@@ -13,19 +13,19 @@ impl ByteSize {
     pub(super) const MIB: u64 = 1 << 20;
     const GIB: u64 = 1 << 30;
 
-    /// That many bytes.
+    /// A size in bytes.
     #[must_use]
     pub const fn bytes(bytes: u64) -> ByteSize {
         ByteSize(bytes)
     }
 
-    /// That many MiB, in 64 bits [HARD-518].
+    /// A size of `count` MiB, computed in 64 bits [HARD-518].
     #[must_use]
     pub const fn mib(count: u64) -> ByteSize {
         ByteSize(count.saturating_mul(Self::MIB))
     }
 
-    /// That many GiB.
+    /// A size of `count` GiB.
     #[must_use]
     pub const fn gib(count: u64) -> ByteSize {
         ByteSize(count.saturating_mul(Self::GIB))
@@ -71,14 +71,14 @@ pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     /// The words that mean "not set" where the value is optional.
     const UNSET: &[&str] = OFF;
 
-    /// Reads text without space around it. `Ok(None)`: a number that the type cannot hold.
+    /// Parses trimmed text. Returns `Ok(None)` for a number that the type cannot hold.
     fn parse(text: &str) -> Result<Option<Self>, Bad>;
 
     fn read(text: &OsStr) -> Result<Option<Self>, Bad> {
         Self::parse(text.to_str().ok_or(Bad::Form)?.trim())
     }
 
-    /// How it is printed in an error.
+    /// How the value is printed in an error.
     fn shown(&self) -> String {
         format!("{self:?}")
     }
@@ -142,7 +142,7 @@ impl Value for ByteSize {
 
     /// MB means MiB, as in the legacy names.
     fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
-        // `parse_size` overflows when it rounds a further digit into the largest number.
+        // `parse_size` overflows if the digits of `u64::MAX` are followed by a digit that rounds up.
         let digits: String = text.chars().filter(char::is_ascii_digit).collect();
         if digits.trim_start_matches('0').strip_prefix(&u64::MAX.to_string()).is_some_and(|rest| rest >= "5")
         {

@@ -8,17 +8,17 @@ use crate::runtime::random;
 #[derive(Debug)]
 pub(super) struct Addresses {
     pub(super) members: Vec<SocketAddrV4>,
-    /// The port before them. It keeps other test sets away from the ports of a member that is stopped.
+    /// Holds the port just below the members' ports. This keeps other test sets away from the ports of a stopped member.
     _claim: TcpListener,
 }
 
 /// The ports that are tried. No system gives them to outgoing connections by default.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
-/// A claim stands for so many ports, which is enough for the largest set.
+/// The number of ports that one test set reserves, which is enough for the largest set.
 const BLOCK: u16 = 512;
 
 impl Addresses {
-    /// An address of its own keeps the set apart from all other programs. macOS has no other one than 127.0.0.1.
+    /// Finds free ports, preferably on a random loopback address, which keeps the set apart from other programs. macOS has only 127.0.0.1.
     pub(super) fn find(count: u8) -> Addresses {
         let [a, b, c, ..] = random().to_le_bytes();
         [Ipv4Addr::new(127, a | 0x40, b, c | 1), Ipv4Addr::LOCALHOST]

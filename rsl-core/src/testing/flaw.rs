@@ -1,10 +1,10 @@
-//! The clauses of its contract that an application can break.
+//! The ways in which an application can break its contract.
 
-/// A fault of an application. The text says where it has shown.
+/// A fault of an application. The text says where the fault appeared.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Flaw {
-    /// Members that have applied the same commands have different states, for instance by their clocks.
+    /// Members that have applied the same commands have different states, for instance because they read their own clocks.
     #[error("the application is not deterministic: {0}")]
     NotDeterministic(String),
     /// A state that was saved and loaded, or opened again, is not the same.
@@ -16,13 +16,13 @@ pub enum Flaw {
     /// `apply` or `alarm` returns an error or panics, which would end every member.
     #[error("a batch fails, but even an invalid command needs an answer: {0}")]
     ApplyFails(String),
-    /// Something of a store's earlier state survives a `load`.
+    /// A part of a store's earlier state survives a `load`.
     #[error("`load` does not replace a used state: {0}")]
     LoadKeepsOldState(String),
-    /// `load` changes the notes, by which a restart recognizes an interrupted load.
+    /// `load` changes the notes, which a restarting member needs to recognize an interrupted load.
     #[error("`load` does not leave the notes alone: {0}")]
     LoadChangesNotes(String),
-    /// A snapshot writes another state than that at the call of `snapshot`.
+    /// A snapshot writes a state that differs from the state at the time when `snapshot` was called.
     #[error("a snapshot sees later commands: {0}")]
     SnapshotSeesLaterCommands(String),
     /// Batches wait or fail until a snapshot is written.
@@ -40,7 +40,7 @@ pub enum Flaw {
     /// A crash loses what preceded a `sync`.
     #[error("`sync` is not durable: {0}")]
     SyncNotDurable(String),
-    /// This build makes something else of a checkpoint or a log than the build that has recorded them.
+    /// This build gets a different result from a checkpoint or a log than the build that recorded it.
     #[error("this build reads the history differently: {0}")]
     HistoryDiffers(String),
 }

@@ -26,7 +26,7 @@
 //! # }
 //! ```
 //!
-//! The methods panic where a test would, and wait a minute at most. [`TestSet::shake`] looks for faults of the application.
+//! The methods panic on a failure, as a test does, and wait a minute at most. [`TestSet::shake`] looks for faults of the application.
 
 mod addresses;
 mod contract;
@@ -58,27 +58,27 @@ pub use flaw::Flaw;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Checkpoints and members that return wait for these intervals.
+/// The base of the members' heartbeat and retry intervals. These intervals delay checkpoints and members that rejoin.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
-/// Makes an application with its own files in a directory, and starts a member with such a one.
+/// `Open` creates an application whose files are in a directory. `Start` starts a member with such an application.
 type Open<A> = Arc<dyn Fn(&Path) -> A + Send + Sync>;
 type Start<A> = Box<dyn Fn(Settings, &Path) -> Starting<A> + Send + Sync>;
 
-/// The members of a set, which are numbered from 0. Dropping it ends them and removes their files.
+/// The members of a set, which are numbered from 0. Dropping the set stops the members and removes their files.
 pub struct TestSet<A: Replicable> {
     running: Vec<Option<Replicated<A>>>,
     members: Vec<Member>,
     _addresses: Addresses,
-    /// Whom each member does not hear.
+    /// For each member, the members from which it receives no messages.
     cut_off: Vec<Arc<RwLock<Vec<MemberId>>>>,
     open: Open<A>,
-    /// Only a state on disk has notes.
+    /// Reads a note from the store. `None` for a state in memory, which has no notes.
     note: Option<ReadNote<A>>,
     start: Start<A>,
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
-    /// Each call of `write` is a client of its own.
+    /// The next client id. Each call of `write` is a client of its own.
     clients: AtomicU64,
     directory: TempDir,
 }
@@ -96,7 +96,7 @@ impl<A: Replicable> Drop for TestSet<A> {
 }
 
 impl<A: Application> TestSet<A> {
-    /// Starts so many members, and waits until all vote and one leads. `create` makes an application without any state.
+    /// Starts `count` members, and waits until all vote and one leads. `create` makes an application without any state.
     pub async fn start(count: u8, create: impl Fn() -> A + Clone + Send + Sync + 'static) -> TestSet<A> {
         if let Some(flaw) = create().flaw_of_type() {
             panic!("{flaw}");
@@ -140,7 +140,7 @@ impl<A: Replicable> TestSet<A> {
         TestSet::found(count, Arc::new(open), note, start).await
     }
 
-    /// Like [`member`](Self::member). `None` if it is stopped, or there is no such member.
+    /// Like [`member`](Self::member). `None` if the member is stopped, or there is no such member.
     #[must_use]
     pub fn running(&self, member: usize) -> Option<&Replicated<A>> {
         self.running.get(member)?.as_ref()
@@ -190,16 +190,16 @@ impl<A: Replicable> TestSet<A> {
         self
     }
 
-    /// A member that runs. Keep no clone of it when it stops: its store would stay open.
+    /// The handle of a running member. Drop all clones of the handle before the member stops, or its store would stay open.
     ///
     /// # Panics
-    /// When it is stopped.
+    /// When the member is stopped.
     #[must_use]
     pub fn member(&self, member: usize) -> &Replicated<A> {
         self.running[member].as_ref().unwrap_or_else(|| panic!("member {member} is stopped"))
     }
 
-    /// The directory of a member. The application's store is in `store` there, and the log in `log`.
+    /// The directory of a member. Its subdirectory `store` holds the application's store, and `log` holds the log.
     #[must_use]
     pub fn directory(&self, member: usize) -> PathBuf {
         self.directory.path().join(member.to_string())
@@ -214,7 +214,7 @@ impl<A: Replicable> TestSet<A> {
         (0..self.members.len()).filter(runs).filter(is_connected)
     }
 
-    /// Waits until a member leads that is not cut off from the majority.
+    /// Waits until there is a leader that is not cut off from the majority, and returns its number.
     pub async fn leader(&self) -> usize {
         wait("a leader", || self.connected().find(|member| self.member(*member).is_leader())).await
     }
@@ -222,14 +222,14 @@ impl<A: Replicable> TestSet<A> {
     /// Applies a command exactly once, through any election, and returns its answer.
     ///
     /// # Panics
-    /// When it fails.
+    /// When the write fails.
     pub async fn write(&self, command: &A::Command) -> A::Answer {
         let id = RequestId { client: self.clients.fetch_sub(1, Ordering::Relaxed), number: u64::MAX };
         let answer = self.member(self.leader().await).write_once_anywhere(id, command, WAIT_TIMEOUT).await;
         answer.unwrap_or_else(|error| panic!("the write has failed: {error}"))
     }
 
-    /// Ends a member without a handover, if it runs.
+    /// If the member is running, stops it without a handover.
     pub async fn stop(&mut self, member: usize) {
         if let Some(running) = self.running[member].take() {
             let exists = running.stop_at_once().await;
@@ -240,7 +240,7 @@ impl<A: Replicable> TestSet<A> {
     /// Stops a member, and starts it on its files.
     ///
     /// # Panics
-    /// When it does not start.
+    /// When the member does not start.
     pub async fn restart(&mut self, member: usize) {
         self.try_restart(member)
             .await
@@ -278,7 +278,7 @@ impl<A: Replicable> TestSet<A> {
         self.restart(member).await;
     }
 
-    /// Separates these members from all others, in place of an earlier partition.
+    /// Separates these members from all others. This replaces any earlier partition.
     pub fn partition(&self, side: &[usize]) {
         for (member, cut_off) in self.cut_off.iter().enumerate() {
             let others =
@@ -292,10 +292,10 @@ impl<A: Replicable> TestSet<A> {
         self.partition(&[]);
     }
 
-    /// Waits until the members are up to date that run and are not cut off, and returns what `view` shows of their states.
+    /// Waits until all running members that are not cut off are up to date, and returns what `view` shows of their states.
     ///
     /// # Panics
-    /// When it differs between them.
+    /// When the result of `view` differs between the members.
     pub async fn same_state<V: PartialEq + Debug>(&self, view: impl Fn(&A) -> V) -> V {
         self.compare(&view).await.unwrap_or_else(|views| panic!("the states differ: {views}"))
     }

@@ -9,16 +9,16 @@ use super::{Flaw, TestSet};
 use crate::engine::Prng;
 use crate::replicated::Replicable;
 
-/// The commands between two faults.
+/// The number of commands between two faults.
 const COMMANDS: usize = 8;
 
 impl<A: Replicable> TestSet<A> {
     /// Checks each clause of the application's contract, and names the first broken one. `command` makes a command from a random
     /// number. `view` shows a state: all of it, in a fixed order, and without reading a clock.
     ///
-    /// First, copies of the application apply about 70 commands outside of the set, beginning with its present state. This blocks
-    /// the calling thread for a few seconds. Then the set applies the same commands and more, with `faults` stops, partitions,
-    /// checkpoints and lost disks between them. The seed decides the commands and the faults, but not the timing. All members run
+    /// First, copies of the application apply about 70 commands outside of the set, beginning with the set's present state. This blocks the
+    /// calling thread for a few seconds. Then the set applies the same commands and more, with `faults` faults between them: stops,
+    /// partitions, checkpoints and lost disks. The seed decides the commands and the faults, but not the timing. All members run
     /// afterwards.
     ///
     /// A test sees only what its commands reach, and what `view`, the digest or an answer shows. Beyond that:
@@ -35,15 +35,15 @@ impl<A: Replicable> TestSet<A> {
     /// | [`NotAtomic`](Flaw::NotAtomic) | opens copies of the files from during and between batches, and the store after a panic in a batch | two transactions of which neither reaches the files before `sync`; a very short gap between two |
     /// | [`SyncNotDurable`](Flaw::SyncNotDurable) | opens a copy of the files from right after `sync` | a missing `fsync` |
     ///
-    /// A copy of the files is what a killed process leaves, not what a power failure leaves. None is made of a store that has more
-    /// than 32 MiB, or whose files cannot be read while it is open. On Windows, no copy is made between two commits at the end of one
-    /// batch, so the test does not see notes that have a commit of their own.
+    /// A copy of the files is what a killed process leaves, not what a power failure leaves. No copy is made of a store that has more than
+    /// 32 MiB, or whose files cannot be read while it is open. On Windows, no copy is made between two commits at the end of one batch, so
+    /// the test does not see notes that have a commit of their own.
     ///
     /// # Errors
-    /// The first flaw of the application that shows.
+    /// The first flaw that the test finds in the application.
     ///
     /// # Panics
-    /// With fewer than three members, and when one ends.
+    /// When the set has fewer than three members, or when a member ends by itself.
     pub async fn shake<V: PartialEq + Debug>(
         &mut self,
         seed: u64,
@@ -71,7 +71,7 @@ impl<A: Replicable> TestSet<A> {
                 self.write(&command).await;
             }
             if fault >= Some(2) {
-                // An election may interrupt it. The member then restarts from its log, which is as good a test.
+                // An election may interrupt the checkpoint. The member then restarts from its log, which is as good a test.
                 drop(self.member(self.leader().await).checkpoint().await);
             }
             match fault {
@@ -133,7 +133,8 @@ impl<A: Replicable> TestSet<A> {
         checked.unwrap_or_else(|error| panic!("{} cannot be read: {error}", file.as_ref().display()))
     }
 
-    /// The commands may rely on what the test has written before, such as a table.
+    /// The checks start from the leader's present state, because the commands may rely on what the test has written before, such as a
+    /// table.
     async fn origin(&self) -> Result<Origin<A>, Flaw> {
         let leader = self.member(self.leader().await);
         leader.ready().await.unwrap_or_else(|error| panic!("the leader cannot read: {error}"));

@@ -1,8 +1,8 @@
 //! One pass over a state, which gives its digest and tells whether JSON can hold it [V7-60].
 //!
-//! Logs hold the digest, so any change of it needs a new [`SCHEME`](super::SCHEME). Values with the same JSON have the same digest,
-//! apart from one rule: a list has an order only if the state itself holds it in a list of the standard library. Any other sequence may
-//! come from a hash table, whose order differs between processes.
+//! Logs hold the digest, so any change of the algorithm needs a new [`SCHEME`](super::SCHEME). Values with the same JSON have the same
+//! digest, apart from one rule: the order of a sequence counts only if the state itself holds it in a list of the standard library. Any
+//! other sequence may come from a hash table, whose order differs between processes.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -23,7 +23,7 @@ const JSON_NUMBER: &str = "$serde_json::private::Number";
 pub(super) enum Form {
     #[default]
     Json,
-    /// A map has numbers as keys, in a place where `serde` may buffer it. It would then get them back from JSON as texts.
+    /// A map has numbers as keys, in a place where `serde` may buffer the map. The keys would then come back from JSON as strings.
     Doubtful,
     Binary,
 }
@@ -33,7 +33,7 @@ pub(super) struct Survey {
     pub(super) hash: u64,
     pub(super) form: Form,
     pub(super) depth: u32,
-    /// The field in which the pass has left something out for its depth.
+    /// The field, if any, in which the pass has skipped a value that is nested too deeply.
     pub(super) too_deep: Option<&'static str>,
 }
 
@@ -89,7 +89,7 @@ impl Pass {
     }
 }
 
-/// Whether a type is one of these generic types, and if so the rest of its name.
+/// If the type name starts with one of the prefixes in `types`, returns the rest of the name.
 fn strip_any<'a>(name: &'a str, types: &[&str]) -> Option<&'a str> {
     types.iter().find_map(|known| name.strip_prefix(known))
 }
@@ -127,27 +127,28 @@ fn is_map(name: &str) -> bool {
 enum Kind {
     Null,
     Text,
-    /// A number or a truth value.
+    /// A number or a boolean.
     Scalar,
     Compound,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Hashed {
-    /// 0 for what is zero, empty or `None`, and for a struct of those. Such a field does not count, so a later build may add it.
+    /// 0 for a value that is zero, empty or `None`, and for a struct of such values. Such a field does not count, so a later build may add
+    /// it.
     hash: u64,
     kind: Kind,
 }
 
 const NULL: Hashed = Hashed { hash: 0, kind: Kind::Null };
 
-/// Adds a word to a hash. It is cheap, because texts and lists have many.
+/// Adds a word to a hash. This step has to be cheap, because strings and lists have many words.
 #[inline]
 const fn append(hash: u64, word: u64) -> u64 {
     (hash.rotate_left(29) ^ word).wrapping_add(1).wrapping_mul(0x94D0_49BB_1331_11EB)
 }
 
-/// Two hashes take the words of the text in turn, so that their multiplications overlap.
+/// Hashes a string. Its 8-byte words go alternately into two hashes, so that the processor can overlap the multiplications.
 #[inline]
 fn text_hash(text: &str) -> u64 {
     let (words, rest) = text.as_bytes().as_chunks();
@@ -169,11 +170,11 @@ const fn integer(bits: u128) -> Hashed {
     Hashed { hash: if bits < 256 { low } else { spread }, kind: Kind::Scalar }
 }
 
-/// The hash of a list. It takes up to seven items whose hashes are below 256 as one, so that a list of bytes is quick.
+/// The hash of a list. Up to seven items whose hashes are below 256 are packed into one word, so that a list of bytes is hashed quickly.
 #[derive(Clone, Copy)]
 struct List {
     hash: u64,
-    /// A 1, followed by the items that `hash` does not have yet.
+    /// A marker bit, followed by one byte for each item that is not yet included in `hash`.
     waiting: u64,
 }
 
@@ -202,32 +203,32 @@ impl List {
     }
 }
 
-/// A place in the state.
+/// The serializer that hashes the value at one place in the state.
 #[derive(Clone, Copy)]
 struct Hasher<'a> {
     pass: &'a Pass,
     depth: u32,
-    /// The nearest field above.
+    /// The name of the nearest enclosing field.
     field: &'static str,
     /// The type of the value, as its owner declares it.
     type_name: &'static str,
-    /// The state holds the value. Otherwise some `Serialize` may have made it just now.
+    /// Whether the value is stored in the state itself. Otherwise it may be a temporary that a `Serialize` implementation has made.
     is_stored: bool,
-    /// It is inside an internally tagged enum, or a struct with `#[serde(flatten)]`.
+    /// The value is inside an internally tagged enum, or a struct with `#[serde(flatten)]`.
     is_buffered: bool,
-    /// It is directly inside a `Some`.
+    /// The value is directly inside a `Some`.
     is_some: bool,
 }
 
 impl<'a> Hasher<'a> {
     fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
-        // No field is a slice, so that comes from a `Serialize`, which may have collected it on the heap.
+        // A field cannot be a slice. So a slice comes from a `Serialize` implementation, which may have collected it on the heap.
         let is_stored =
             self.is_stored && size_of::<&T>() == size_of::<usize>() && !self.pass.is_temporary(value);
         Hasher { is_stored, ..self }.lent(value)
     }
 
-    /// Takes an item of a collection, which comes as a temporary reference.
+    /// Hashes an item of a collection, which comes as a temporary reference.
     #[inline]
     fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
@@ -259,7 +260,7 @@ impl<'a> Hasher<'a> {
         Hashed { hash: if bits == 0 { 0 } else { mix(4, bits) }, kind: Kind::Scalar }
     }
 
-    /// The number that `serde_json` would have read without its feature.
+    /// Hashes the number as `serde_json` would have read it without the feature `arbitrary_precision`.
     fn json_number(self, number: &str) -> Hashed {
         match number.parse::<i128>() {
             Ok(whole) if (i64::MIN.into()..=u64::MAX.into()).contains(&whole) && number != "-0" => {
@@ -279,12 +280,12 @@ struct Parts<'a> {
     inner: Hasher<'a>,
     variant: Option<&'static str>,
     has_order: bool,
-    /// The hash of the parts with an order, and without one.
+    /// `list` hashes the parts if their order counts, and `sum` hashes them otherwise.
     list: List,
     sum: u64,
-    /// The key of a map whose value comes next, and whether it is the name of a field.
+    /// The hash of the map key whose value comes next, and whether that key is the name of a field.
     key: (u64, bool),
-    /// It is a collection of the standard library, whose items are as stored as itself.
+    /// Whether the value is a collection of the standard library. Its items then inherit `is_stored` from the collection.
     lends: bool,
 }
 
@@ -308,7 +309,7 @@ impl Parts<'_> {
     }
 
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-        // No field can have this type, so it is a tag.
+        // No field can have the type `str`, so such a value is the tag of an enum.
         self.inner.is_buffered |= type_name::<T>() == "str";
         let value =
             Hasher { field: name, ..self.inner }.nested(value).map_err(|error| error.in_field(name))?;
@@ -381,7 +382,7 @@ impl<'a> ser::Serializer for Hasher<'a> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
-        // Options alone can nest without an end too.
+        // Directly nested options count towards the depth, because they too can nest without limit.
         let inner = if self.is_some { self.deeper() } else { self };
         let value = Hasher { is_some: true, ..inner }.nested(value)?;
         if value.kind != Kind::Null {

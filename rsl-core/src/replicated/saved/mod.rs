@@ -1,7 +1,7 @@
 //! What [`json_state!`](crate::json_state) saves, loads and checks [V7-60].
 //!
-//! A state is saved as JSON whenever that gives it back, so that release 1.1.0 can load it. Any other state is saved as CBOR.
-//! The macro passes in what is needed of `serde_json`, for the reason that [`json`](super::json) gives.
+//! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other state is saved as CBOR. The
+//! macro passes in what is needed of `serde_json`, for the reason that [`json`](super::json) gives.
 
 mod digest;
 mod read;
@@ -22,14 +22,14 @@ use super::StoreResult;
 /// See [`StateDigest::scheme`](super::StateDigest::scheme). Release 1.1.0 had scheme 0.
 pub const SCHEME: u32 = 2;
 
-/// Begins a state in CBOR. Its depth follows.
+/// The first bytes of a state that is saved as CBOR. The nesting depth of the state follows them.
 const MAGIC: &[u8; 8] = b"RSLCBOR1";
-/// The deepest state that is saved. The state's own `drop` has to get by with an ordinary stack, so more would not be safe.
+/// The maximum nesting depth of a saved state. The state's own `drop` has to get by with an ordinary stack, so more would not be safe.
 const MAX_DEPTH: u32 = 4096;
 /// The deepest value that `serde_json` reads. An ordinary stack is enough for it.
 const JSON_DEPTH: u32 = 127;
 const STACK_PER_LEVEL: usize = 32 << 10;
-/// A larger initial state is not checked at the start, because it would be held three times.
+/// A larger initial state is not checked at the start, because it would be in memory three times.
 const MAX_CHECKED: usize = 1 << 20;
 
 /// The calls of `serde_json` for one type.
@@ -106,7 +106,7 @@ fn survey(state: &(impl Serialize + Sync)) -> io::Result<Survey> {
 /// The digest of a state. It leaves out what is too deep to be saved.
 ///
 /// # Errors
-/// When its `Serialize` fails.
+/// When the state's `Serialize` fails.
 pub fn digest(state: &(impl Serialize + Sync)) -> StoreResult<u64> {
     Ok(survey(state)?.hash)
 }
@@ -114,7 +114,7 @@ pub fn digest(state: &(impl Serialize + Sync)) -> StoreResult<u64> {
 /// Writes a state.
 ///
 /// # Errors
-/// When it is too deep, or its `Serialize` or the writer fails.
+/// When the state is too deep, or its `Serialize` or the writer fails.
 pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>) -> io::Result<()> {
     let Survey { form, depth, too_deep, .. } = survey(state)?;
     if let Some(field) = too_deep {
@@ -146,10 +146,10 @@ fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
     written.is_ok() && (json.parse)(&bytes).is_ok()
 }
 
-/// Replaces the saved fields of a state. Those with `#[serde(skip)]` keep their values.
+/// Replaces the saved fields of a state. Fields with `#[serde(skip)]` keep their values.
 ///
 /// # Errors
-/// Those of its `Deserialize`.
+/// The errors of the state's `Deserialize`.
 pub fn read_into<'de, T: DeserializeOwned, D: Deserializer<'de>>(
     from: D,
     state: &mut T,
@@ -160,14 +160,14 @@ pub fn read_into<'de, T: DeserializeOwned, D: Deserializer<'de>>(
 /// Reads what [`save`] has written.
 ///
 /// # Errors
-/// When the bytes are no such state.
+/// When the bytes are not a saved state of this type.
 pub fn load<T: Serialize + DeserializeOwned + Send>(
     state: &mut T,
     from: &mut dyn Read,
     json: &Json<T>,
 ) -> io::Result<()> {
-    // `serde` would load the first items of a list into those of the factory, and leave them their skipped fields. An error leaves some
-    // lists as they are.
+    // Empty the lists of the initial state first. Otherwise `serde` would load items into the existing items, which would keep their
+    // skipped fields. After an error here, some lists stay as they are.
     let mut emptied = Vec::new();
     let _ = write::write_without_items(state, &mut emptied)
         .and_then(|()| read::read(&emptied[..], JSON_DEPTH, state));

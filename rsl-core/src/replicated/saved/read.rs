@@ -9,10 +9,10 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, Visitor};
 use super::write::SOME;
 use super::{Error, read_into};
 
-/// Begins the names of the types that `serde_json` writes as a struct, and asks for as a newtype.
+/// The common prefix of the names of the types that `serde_json` writes as a struct, and asks for as a newtype.
 const OF_SERDE_JSON: &str = "$serde_json::private::";
 
-/// `depth` is that of the state.
+/// Reads CBOR into `state`. `depth` is the nesting depth of the saved state.
 pub(super) fn read(from: impl Read, depth: u32, state: &mut impl DeserializeOwned) -> Result<(), Error> {
     let mut reader = Reader { from, next: None, bytes: Vec::new(), levels_left: depth + 1 };
     read_into(&mut reader, state)?;
@@ -45,13 +45,13 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Takes the next header if it is this one.
+    /// Consumes the next header if it equals `wanted`, and returns whether it did.
     fn takes(&mut self, wanted: Header) -> Result<bool, Error> {
         self.next = Some(self.pull()?).filter(|header| *header != wanted);
         Ok(self.next.is_none())
     }
 
-    /// The buffer grows as bytes arrive, so that a wrong length reserves no memory.
+    /// Reads `length` bytes. The buffer grows as bytes arrive, so that a wrong length reserves no memory.
     fn content(&mut self, length: usize) -> Result<&[u8], Error> {
         self.bytes.clear();
         let read = (&mut self.from).take(length as u64).read_to_end(&mut self.bytes)?;
@@ -74,7 +74,7 @@ impl<R: Read> Reader<R> {
         Ok(value)
     }
 
-    /// Reads a list or a map up to its end, which the visitor of a tuple does not ask for.
+    /// Reads a list or a map including its end marker, which the visitor of a tuple does not ask for.
     fn parts<T>(&mut self, visit: impl FnOnce(&mut Parts<'_, R>) -> Result<T, Error>) -> Result<T, Error> {
         self.nested(|reader| {
             let mut parts = Parts { reader, has_ended: false };

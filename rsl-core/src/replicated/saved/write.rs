@@ -1,6 +1,7 @@
 //! Writes a state as CBOR, in the shape that it would have in JSON.
 //!
-//! `ciborium` has a serializer of its own. Like JSON, that writes `Some(None)` as `None`, so only its lower layer is used.
+//! `ciborium` has a serializer of its own. Like JSON, that serializer writes `Some(None)` as `None`, so only the crate's lower layer is
+//! used.
 
 use std::io::Write;
 
@@ -9,7 +10,7 @@ use serde::ser::{self, Serialize};
 
 use super::Error;
 
-/// Stands before a `null` for each `Some` around it. The registry of CBOR has this tag for "indirection".
+/// The tag that precedes a `null` once for each `Some` around the `null`. The CBOR registry lists this tag as "indirection".
 pub(super) const SOME: u64 = 22_098;
 
 pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Error> {
@@ -28,7 +29,7 @@ struct Writer<W: Write> {
     has_items: bool,
 }
 
-/// A list or a map. `ends` counts those that end with it.
+/// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum variant, otherwise one.
 struct Parts<'a, W: Write> {
     writer: &'a mut Writer<W>,
     ends: usize,

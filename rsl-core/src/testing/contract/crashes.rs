@@ -1,4 +1,4 @@
-//! A store that is opened again has the state that its notes name, and everything that was synced.
+//! Checks that a reopened store has the state of the position that its notes record, including everything that was synced.
 
 use std::fmt::Debug;
 use std::io::{self, Read};
@@ -16,12 +16,13 @@ use super::subject::{Home, Subject, call};
 use crate::replicated::Replicable;
 use crate::testing::Flaw;
 
-/// The batches after a `sync` during which the store crashes.
+/// The number of batches after a `sync` during which the store crashes.
 const UNSYNCED: usize = 3;
-/// The pause between two copies during a batch. It is shorter than most commits that wait for a disk.
+/// The pause between two copies of the store's files during a batch. It is shorter than most commits that wait for a disk.
 const COPY_INTERVAL: Duration = Duration::from_micros(200);
 
-/// The source of a load. It copies the files at some reads, and at the last ones.
+/// The reader that is passed to `load`. To simulate crashes, it copies the store's files at reads 1, 2, 4, 8 and so on, and at the last
+/// reads.
 struct CopyingReader<'a> {
     rest: &'a [u8],
     reads: u64,
@@ -39,14 +40,14 @@ impl Read for CopyingReader<'_> {
     }
 }
 
-/// All notes that a run can have given to a store.
+/// Reads all notes that the test can have written to the store.
 fn notes(application: &mut impl Replicable) -> io::Result<Vec<Option<Vec<u8>>>> {
     let store = application.as_store().expect("the state is on disk");
     (0..).take(COMMANDS).map(|key| store.note(key)).collect()
 }
 
 impl<A: Replicable> Subject<A> {
-    /// Leaves the files as they are now, without what the application writes when it is dropped.
+    /// Simulates a crash: leaves the files as they are now, without what the application writes when it is dropped.
     fn kill(self) -> Home {
         let files = Files::copy(self.home.path());
         let home = self.close();
@@ -80,7 +81,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             subject.sync()?;
             self.restart(subject.kill(), Flaw::SyncNotDurable)
         })?;
-        // Only here `sync` has notes to store, and no batch precedes it.
+        // Only after a load does `sync` have notes to store without a batch before it.
         let (bytes, subject) = (self.subject_at(STRIDE)?.save()?, self.origin.empty()?);
         self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
         self.restart(subject.kill(), Flaw::SyncNotDurable)
@@ -88,7 +89,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             .map_err(|flaw| flaw.at("after a load, its `sync` and a crash"))
     }
 
-    /// The notes stay as they are during a load, and after a crash in it another load succeeds.
+    /// Checks that a load leaves the notes unchanged, and that a second load succeeds after a crash during the first.
     pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
         let (subject, at) = (self.subject_at(STRIDE)?, STRIDE);
         let (whole, mut state) = (subject.save()?, Vec::new());
@@ -98,7 +99,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         subject.sync()?;
         let mut home = subject.close();
 
-        // The core would write notes after the load, so the application loads without one.
+        // The core would write notes after the load, so the application loads without a core.
         let mut from =
             CopyingReader { rest: &state, reads: 0, directory: home.path(), copies: Series::default() };
         let [before, after] = call(|| {
@@ -135,8 +136,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// A member may end without a `sync`, and by a panic inside `Batch::run` when it cannot decode a command. Many stores write
-    /// what they have when they are dropped.
+    /// Checks that batches stay atomic when a member stops without a `sync`, or by a panic inside `Batch::run` when it cannot decode a
+    /// command. Many stores write their pending changes when they are dropped.
     pub(super) fn check_unfinished_batches(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotAtomic, "a stop without `sync`", |subject, at| {
             subject.sync()?;
@@ -159,7 +160,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// A crash at any moment of a batch keeps or loses it as a whole.
+    /// Checks that a crash at any moment of a batch keeps or loses the whole batch.
     pub(super) fn check_crashes(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotAtomic, "a crash soon after a `sync`", |subject, at| {
             subject.sync()?;
@@ -175,8 +176,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Copies the files after each request and each batch. Nothing calls the test between two commits of the application, so
-    /// another thread copies them too. That thread does not run on Windows, because a correct store could then fail to replace a file
+    /// Copies the files after each request and each batch. Nothing calls the test between two commits of the application, so another thread
+    /// also copies the files at intervals. That thread does not run on Windows, because a correct store could then fail to replace a file
     /// that the thread has open.
     fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
         let (copies, directory) = (Mutex::new(Series::default()), subject.home.path());

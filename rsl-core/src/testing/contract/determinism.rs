@@ -1,4 +1,4 @@
-//! The state and the batch alone decide each result.
+//! Checks that the state and the batch alone decide each result.
 
 use std::fmt::Debug;
 use std::time::{Duration, SystemTime};
@@ -18,7 +18,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         self.repeat("in a run at a later time (the machine's clock?)")
     }
 
-    /// A different state anywhere in the run takes precedence, because it explains different answers.
+    /// Applies the recorded batches again, and compares the results. A difference in any state is reported first, because it would explain
+    /// different answers.
     fn repeat(&self, when: &str) -> Result<(), Flaw> {
         let again = self.again(self.steps[0].time)?;
         let pairs = || (1..).zip(self.steps.iter().zip(&again.steps));
@@ -42,13 +43,14 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         state.or_else(answer).or_else(digest).map_or(Ok(()), |flaw| Err(flaw.at(when)))
     }
 
-    /// Records the run with all times moved, so that the machine's clock passes the first alarm between this run and a later one. An
-    /// application that compares its deadlines with that clock then differs. `None` without an alarm, or if the time would go back.
+    /// Records the run with all times shifted, so that the machine's clock passes the first alarm between this run and a later one. An
+    /// application that compares its deadlines with that clock then gives different results. `None` without an alarm, or if the time would
+    /// go back.
     pub(super) fn just_before_alarm(&self) -> Result<Option<Self>, Flaw> {
         let Some(alarm) = self.steps.iter().find_map(Step::pending_alarm) else { return Ok(None) };
         let mut lead = 2 * self.took;
         loop {
-            // The move is in whole seconds, because the application may round its deadlines.
+            // The times are shifted by whole seconds, because the application may round its deadlines.
             let second = Time((Time::reaching(SystemTime::now() + lead).0 / SECOND + 1) * SECOND);
             let start = Time(self.steps[0].time.0 + second.0 - alarm.0 / SECOND * SECOND);
             if start < self.origin.time() {
@@ -64,7 +66,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         }
     }
 
-    /// Members sync and save at different positions, so neither may change anything.
+    /// Members sync and save at different positions, so neither `sync` nor `save` may change the state.
     pub(super) fn check_pauses(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotDeterministic, "a call of `sync` or `save`", |subject, _| {
             subject.sync()?;

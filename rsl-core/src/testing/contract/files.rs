@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Several copies are in memory at once, so a larger store gets none.
+/// The size of the largest store that is copied. The limit is needed because several copies are in memory at once.
 const MOST_BYTES: u64 = 32 << 20;
-/// The copies that one series keeps.
+/// The maximum number of copies that one series keeps.
 const MOST_COPIES: usize = 12;
 
-/// The contents by path. A directory has none.
+/// The contents of each file, by path. A directory has the value `None`.
 #[derive(PartialEq)]
 pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Files {
-    /// `None` if the files cannot be copied. Another thread may be writing, so only two equal readings show one moment.
+    /// `None` if the files cannot be copied. Another thread may be writing, so the copy counts as consistent only if two readings are
+    /// equal.
     pub(super) fn copy(directory: &Path) -> Option<Files> {
         let first = Files::read(directory).ok()?;
         (Files::read(directory).ok()? == first).then_some(first)
@@ -38,7 +39,7 @@ impl Files {
         Ok(Files(files))
     }
 
-    /// Puts the files back in their closed store. They keep their paths, because a store may have recorded them.
+    /// Puts the files back in their closed store. They keep their paths, because a store may have recorded the paths.
     pub(super) fn restore(&self) {
         let (directory, _) = self.0.first_key_value().expect("the directory precedes its files");
         fs::remove_dir_all(directory).expect("the files of a closed store can be removed");

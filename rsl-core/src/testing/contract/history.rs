@@ -1,8 +1,8 @@
-//! A recorded run in a file, which another process or a later build has to repeat.
+//! A file of recorded batches and their results, which another process or a later build has to reproduce.
 //!
-//! After `RSLHIST1`, each step has five fields: a vote, a checkpoint of the state after it, the decree, the digest and the answers. A
-//! field is its length (8) and its bytes, and is empty if the step lacks it. The checksum of all that ends the file.
-//! The digest of a state helper is followed by its scheme (4), unless that is 0.
+//! After `RSLHIST1`, each step has five fields: a log entry, a checkpoint of the state after it, the decree, the digest and the answers. A
+//! field is its length (8 bytes) and its content, and is empty if the step lacks it. The file ends with a checksum of all earlier bytes.
+//! The digest of a state helper such as `json_state!` is followed by its scheme (4 bytes), unless the scheme is 0.
 
 use std::io;
 
@@ -74,12 +74,12 @@ impl<'a> Step<'a> {
         Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect() })
     }
 
-    /// The recorded digest, unless a helper of another release has computed it in another way.
+    /// The recorded digest, unless it was computed with another digest scheme than `subject` uses.
     fn digest_for<A: Replicable>(&self, subject: &Subject<A>) -> Option<u64> {
         self.digest.filter(|_| subject.core.digest_scheme().is_none_or(|scheme| scheme == self.scheme))
     }
 
-    /// Whether a subject has the recorded digest. A build may add one, but not lose it.
+    /// Checks that `subject` has the recorded digest. A later build may start to provide a digest, but must not stop providing it.
     fn compare<A: Replicable>(&self, subject: &Subject<A>) -> Result<(), String> {
         let is_same = self.digest_for(subject).is_none_or(|digest| subject.digest() == Some(digest));
         if is_same {
@@ -92,7 +92,7 @@ impl<'a> Step<'a> {
     fn replay<A: Replicable>(&self, subject: &Subject<A>) -> Result<(), String> {
         let Some(vote) = &self.vote else { return Ok(()) };
         let answers = call(|| subject.core.execute(vote, || ()))?;
-        // A later build may encode its answers in another way, so they count only if nothing else does.
+        // A later build may encode its answers in another way, so answers are compared only if there is no digest to compare.
         let other =
             other_answer::<A::Answer>(&self.answers, &answers).filter(|_| self.digest_for(subject).is_none());
         other.map_or_else(|| self.compare(subject), |other| Err(format!("in decree {} {other}", self.decree)))
@@ -121,7 +121,7 @@ pub(in crate::testing) fn record_history<A: Replicable>(
     Ok(bytes)
 }
 
-/// The outer error says that the bytes are no such file.
+/// Replays a history file. The outer error means that `bytes` is not a valid history file.
 pub(in crate::testing) fn check_history<A: Replicable>(
     origin: &Origin<A>,
     bytes: &[u8],

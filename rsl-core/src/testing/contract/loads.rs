@@ -1,4 +1,4 @@
-//! `load` restores what `save` or a snapshot has written, and the alarm with it.
+//! Checks that `load` restores what `save` or a snapshot has written, including the alarm.
 
 use std::fmt::Debug;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -34,7 +34,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         self.restored(Flaw::LoadDiffers, "a restart from a checkpoint", |subject, at| {
             self.loaded(&subject.save()?, at, Flaw::LoadDiffers)
         })?;
-        // A state on disk has only one way to write itself.
+        // A state on disk is always saved through a snapshot, so the check above has covered snapshots.
         if self.origin.note.is_some() {
             return Ok(());
         }
@@ -44,7 +44,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// The store is ahead of what it loads, so it has rows that must go even if no command deletes any.
+    /// Loads an older state into a store. The store then has rows that `load` must remove, even if no command deletes rows.
     pub(super) fn check_load_into_used_store(&self) -> Result<(), Flaw> {
         self.restored(Flaw::LoadKeepsOldState, "a load of the state", |subject, at| {
             let bytes = subject.save()?;
@@ -55,7 +55,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     }
 
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
-        // A busy machine may delay some batches for so long, but not those after every snapshot.
+        // A busy machine may delay some batches for this long, but not after every snapshot.
         let (patience, mut always_blocks) = (Duration::from_secs(1) + 2 * self.took, true);
         self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
             let Some(snapshot) = subject.snapshot()? else {
@@ -64,7 +64,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             };
             let (applying, applied) = mpsc::channel::<()>();
             let (followed, written) = thread::scope(|scope| {
-                // The wait has an end, because the batches may wait for the snapshot.
+                // The wait has a timeout, because the batches may wait for the snapshot.
                 let writer = scope.spawn(move || (applied.recv_timeout(patience), write(snapshot)));
                 let followed =
                     self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::SnapshotBlocks);
@@ -107,8 +107,9 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// An alarm may be early, for instance that of a lease which was renewed, so a later one is no flaw by itself. It is one if time
-    /// alone changes the state at the lost alarm, and not during as long a time before it.
+    /// Checks that nothing was due at the alarm `lost`. An alarm may be early, as for a lease that was renewed, so a later alarm after a
+    /// restore is not a flaw by itself. It is a flaw if time alone changes the state at `lost`, but not during an equally long period
+    /// before.
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
         let (step, restored) = (&self.steps[at - 1], subject.core.alarm());
         let view_at = |batch, time| {

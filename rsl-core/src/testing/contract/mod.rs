@@ -29,7 +29,7 @@ pub(super) use recording::COMMANDS;
 use recording::Recording;
 pub(super) use subject::Origin;
 
-/// Returns the first broken clause. It needs [`COMMANDS`] commands.
+/// Returns the first rule of the contract that the application breaks. `commands` must hold [`COMMANDS`] commands.
 pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     origin: &Origin<A>,
     commands: &[A::Command],
@@ -40,7 +40,7 @@ pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     recording.repeat_at_once()?;
     let before_alarm = recording.just_before_alarm()?;
     let disturbed = disturb(&recording);
-    // Any check can stumble over a clock or a rare random choice, so these explanations take precedence.
+    // Any check can fail because the application reads a clock or makes a rare random choice, so these causes are reported first.
     let repeats = if disturbed.is_ok() { 1 } else { 4 };
     (0..repeats).try_for_each(|_| recording.repeat_later())?;
     before_alarm.iter().try_for_each(Recording::repeat_later)?;
@@ -57,7 +57,7 @@ fn encoded(commands: &[impl Codec]) -> Vec<Vec<u8>> {
     commands.iter().map(encode).collect()
 }
 
-/// The order matters: each check relies on the clauses before it.
+/// The order matters: each check relies on what the earlier checks have verified.
 fn disturb<A: Replicable, V: PartialEq + Debug>(recording: &Recording<'_, A, V>) -> Result<(), Flaw> {
     recording.check_pauses()?;
     recording.check_load()?;

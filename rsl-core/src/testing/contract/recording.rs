@@ -1,4 +1,4 @@
-//! The batches of a check with the results of an undisturbed run, and the comparison of other runs with them.
+//! Records the results of applying batches without any disturbance, and compares later repetitions with those results.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime};
@@ -13,21 +13,21 @@ use crate::testing::Flaw;
 use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Header, Vote, VoteContent};
 
-/// The commands of each batch. An application without time gets no empty batch. The first one is long and nothing is viewed before
-/// it, because a view may expect something in the state.
+/// The number of commands in each batch. An application that keeps no time gets no empty batch. The first batch is long, and `view` is not
+/// called before it, because `view` may expect a state that is not empty.
 const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
-/// The commands of all batches.
+/// The total number of commands in all batches.
 pub(in crate::testing) const COMMANDS: usize = 72;
-/// A run is disturbed after every so many batches.
+/// The number of batches between two disturbances.
 pub(super) const STRIDE: usize = 5;
-/// In microseconds, like the times of the log.
+/// One second in microseconds, like the times of the log.
 pub(super) const SECOND: u64 = 1_000_000;
-/// An alarm beyond a month may stand for "never", so no batch has its time.
+/// An alarm more than a month ahead may stand for "never", so no batch advances the time to such an alarm.
 const FARTHEST: u64 = 31 * 86_400 * SECOND;
 
 pub(super) const OTHER_DIGEST: &str = "another digest, although the view shows the same";
 
-/// A batch, and what the application made of it.
+/// A batch, and the results of applying it.
 pub(super) struct Step<V> {
     pub(super) vote: Vote,
     pub(super) time: Time,
@@ -44,18 +44,18 @@ impl<V> Step<V> {
     }
 }
 
-/// A position in a run is the number of batches that are applied.
+/// The batches and results of an undisturbed run. A position in the run is the number of batches applied so far.
 pub(super) struct Recording<'a, A, V> {
     pub(super) origin: &'a Origin<A>,
     commands: &'a [Vec<u8>],
     pub(super) view: &'a dyn Fn(&A) -> V,
     pub(super) steps: Vec<Step<V>>,
     pub(super) took: Duration,
-    /// From this moment on, the machine's clock shows another second than during the run.
+    /// From this moment on, the machine's clock shows a later second than at any time during the recording.
     pub(super) later: SystemTime,
 }
 
-/// A batch. Every other command has a client of its own, so that a store gets more than one note.
+/// Builds the log entry for a batch. Every second command has a client of its own, so that a store gets more than one note.
 pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> Vote {
     let request = |(index, command): (u64, &Vec<u8>)| {
         let id = RequestId { client: (u64::MAX / 3) ^ (decree.0 << 8 | index), number: u64::MAX };
@@ -70,7 +70,7 @@ pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> 
     Vote::new(header, &VoteContent { requests, ..VoteContent::default() }).expect("the commands fit a vote")
 }
 
-/// Describes the first answer that differs. Bytes prove nothing if one value has several encodings, as a `HashSet` has.
+/// Describes the first answer that differs. Different bytes are ignored if one value has several encodings, as a `HashSet` has.
 pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Option<String> {
     let varies = |bytes: &Vec<u8>| {
         let recode = || {
@@ -90,8 +90,8 @@ pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Opt
 }
 
 impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
-    /// The time of the log begins at that of the machine. Its steps grow from a millisecond to half a minute, and an empty batch comes
-    /// at the alarm, so that things expire whatever their lifetime is.
+    /// Makes the first recording. The time of the log starts at the machine's time. The time steps grow from a millisecond to half a
+    /// minute, and an empty batch comes at the alarm, so that things expire whatever their lifetime is.
     pub(super) fn first(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
@@ -137,17 +137,17 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(Recording { origin, commands, view, steps, took: begun.elapsed(), later })
     }
 
-    /// The position that a subject claims. `None` if it is outside of this run.
+    /// The number of batches that `subject` has applied, according to its decree. `None` if the decree is outside of this recording.
     pub(super) fn position(&self, subject: &Subject<A>) -> Option<usize> {
         (0..=self.steps.len()).find(|at| self.origin.decree(*at) == subject.core.decree())
     }
 
-    /// The position so many batches later, or the end.
+    /// The position `batches` batches after `at`, capped at the end of the recording.
     pub(super) fn after(&self, at: usize, batches: usize) -> usize {
         self.steps.len().min(at + batches)
     }
 
-    /// Compares a subject's state with that at a position.
+    /// Compares the state of `subject` with the recorded state at position `at`.
     pub(super) fn compare(&self, subject: &Subject<A>, at: usize) -> Result<(), String> {
         let Some(Step { view: expected, digest, .. }) = self.steps[..at].last() else { return Ok(()) };
         let found = caught(|| subject.core.read(self.view))?;
@@ -179,15 +179,15 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(())
     }
 
-    /// A new subject at a position.
+    /// A new copy of the application that has applied the first `at` batches.
     pub(super) fn subject_at(&self, at: usize) -> Result<Subject<A>, Flaw> {
         let subject = self.origin.start()?;
         self.follow(&subject, 0, at).map_err(Flaw::NotDeterministic)?;
         Ok(subject)
     }
 
-    /// Repeats the run, and calls `disturb` with the subject and its position before every few batches. The run continues with the
-    /// subject that it returns, from the position that this claims. A difference counts as `flaw`, and `event` names its cause.
+    /// Repeats the run, and calls `disturb` with the subject and its position before every few batches. The run continues with the subject
+    /// that `disturb` returns, from the position that this subject reports. A difference counts as `flaw`, and `event` names its cause.
     pub(super) fn disturbed(
         &self,
         flaw: fn(String) -> Flaw,
@@ -203,7 +203,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(())
     }
 
-    /// Checks that a subject has the state that it claims, which is not before `earliest`, and brings it to `to`.
+    /// Checks that `subject` reports a position of at least `earliest`, and has the recorded state for that position. Then applies the
+    /// batches up to `to`.
     pub(super) fn resume(&self, subject: &Subject<A>, earliest: usize, to: usize) -> Result<(), String> {
         let Some(at) = self.position(subject).filter(|at| *at >= earliest) else {
             let (found, expected) = (subject.core.decree(), self.origin.decree(earliest));

@@ -14,8 +14,8 @@ use crate::testing::{Flaw, Open};
 use crate::threads::catch_panic;
 use crate::types::Decree;
 
-/// Calls the application on a thread of its own, as a replica does: it may block in ways that an async runtime forbids. A panic
-/// becomes an error.
+/// Calls the application on a thread of its own, as a replica does, because the application may block in ways that an async runtime
+/// forbids. A panic becomes an error.
 pub(super) fn call<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> Result<T, String> {
     let joined = thread::scope(|scope| scope.spawn(|| caught(body)).join());
     joined.expect("the panic is caught")?.map_err(|error| error.to_string())
@@ -28,7 +28,7 @@ pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
     Ok(result.expect("the body has returned"))
 }
 
-/// Holds the directory of a store. That is one level down, because an application may put files beside it.
+/// A temporary directory that holds a store in a subdirectory, because an application may put files beside its store.
 pub(super) struct Home(TempDir);
 
 impl Home {
@@ -44,7 +44,7 @@ impl Home {
 /// Makes copies of the application.
 pub(in crate::testing) struct Origin<A> {
     pub(in crate::testing) open: Open<A>,
-    /// Only a state on disk has notes.
+    /// Reads a note from the store. `None` for a state in memory, which has no notes.
     pub(in crate::testing) note: Option<ReadNote<A>>,
     /// The directory for the stores.
     pub(in crate::testing) parent: PathBuf,
@@ -80,12 +80,12 @@ impl<A: Replicable> Subject<A> {
 }
 
 impl<A: Replicable> Origin<A> {
-    /// The decree of the state after so many batches.
+    /// The decree of the state after the given number of batches.
     pub(super) fn decree(&self, batches: usize) -> Decree {
         Decree(self.saved.as_ref().map_or(0, |saved| saved.decree.0) + batches as u64)
     }
 
-    /// No batch may have an earlier time.
+    /// The time of the initial state. No batch may have an earlier time.
     pub(super) fn time(&self) -> Time {
         self.saved.as_ref().map(|saved| saved.time).unwrap_or_default()
     }
@@ -114,14 +114,14 @@ impl<A: Replicable> Origin<A> {
         self.restart(home).map_err(|why| Flaw::ApplyFails(format!("a new application does not start: {why}")))
     }
 
-    /// A copy that is ready for the first batch.
+    /// A copy of the application that is ready for the first batch.
     pub(super) fn start(&self) -> Result<Subject<A>, Flaw> {
         let subject = self.empty()?;
         self.saved.iter().try_for_each(|saved| self.load(&subject, &saved.bytes, 0, Flaw::LoadDiffers))?;
         Ok(subject)
     }
 
-    /// Loads the state after so many batches. An error of `load` counts as `flaw`.
+    /// Loads `bytes`, which hold the state after the given number of batches. An error of `load` counts as `flaw`.
     pub(super) fn load(
         &self,
         subject: &Subject<A>,
