@@ -1,4 +1,4 @@
-//! The application's table of callbacks as a [`StateMachine`], and its threads as a [`ThreadSpawner`].
+//! Wraps the application's table of callbacks in a [`StateMachine`], and its thread function in a [`ThreadSpawner`].
 
 use std::ffi::c_void;
 use std::io::{self, Write};
@@ -33,13 +33,13 @@ pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 /// What the application implements. Copied when a machine is created. Every callback gets the ctx of the machine first,
 /// must return normally, and may call the machine's request and query functions.
 ///
-/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
-/// and shut_down of an unload on the thread that unloads. Each machine has its own threads for the others, made by the library or
-/// by rsl_spawn. The main one runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
-/// notifications of a bootstrap and the first resolve_node for each member of a configuration. One executes and saves, and others
-/// run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
-/// the others may overlap anything on another thread. With the setting apply_on_loop, before_execute, execute_replicated and
-/// after_execute may also run on the thread of the protocol, which the library always makes itself.
+/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts and
+/// shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by the library or
+/// by rsl_spawn. The main thread runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
+/// notifications of a bootstrap and the first resolve_node for each member of a configuration. Another thread executes and saves, and
+/// others run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
+/// the others may overlap anything on another thread. With the setting apply_on_loop, before_execute, execute_replicated and after_execute
+/// may also run on the thread of the protocol, which the library always makes itself.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_callbacks {
@@ -47,13 +47,13 @@ pub struct rsl_callbacks {
     pub struct_size: u32,
     /// RSL_CB_*.
     pub flags: u32,
-    /// X. Loads a checkpoint, or starts empty when it is NULL. 0 = not usable, the next older one is tried. The reader
-    /// belongs to the library. Mandatory.
+    /// X. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not usable; the next older one is then
+    /// tried. The reader belongs to the library. Mandatory.
     pub load_state: Option<unsafe extern "C" fn(ctx: *mut c_void, reader_or_null: *mut rsl_reader) -> i32>,
     /// X. The requests of one decree follow.
     pub before_execute: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// X. Executes a request; its bytes are valid during the call. cookie: that of the request on the machine it was
-    /// given to, else NULL. Set *save_state, which is 0, to ask for a checkpoint. Mandatory.
+    /// X. Executes a request; its bytes are valid during the call. cookie is the request's cookie on the machine where the request was
+    /// submitted, and NULL elsewhere. Set *save_state, which starts as 0, to ask for a checkpoint. Mandatory.
     pub execute_replicated: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -65,15 +65,15 @@ pub struct rsl_callbacks {
     >,
     /// X. The requests of the decree are executed.
     pub after_execute: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// S if fast reads are serialized, else any time. Mandatory.
+    /// Executes a fast read. S if fast reads are serialized; otherwise it may run at any time. Mandatory.
     pub execute_fast_read: Option<
         unsafe extern "C" fn(ctx: *mut c_void, request: *const c_void, len: usize, cookie: *mut c_void),
     >,
-    /// X for replicated requests, as execute_fast_read for fast reads. The request will not be executed with its cookie;
-    /// a replicated one may be executed without. Mandatory.
+    /// X for replicated requests; for fast reads it runs like execute_fast_read. Reports that the request will not be executed with its
+    /// cookie. A replicated request may still be executed without its cookie. Mandatory.
     pub abort_request: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
-    /// S. Writes the state; 0 = not now, and no checkpoint until rsl_machine_allow_save_state. The writer belongs to the
-    /// library. When it fails, as it does when the receiver of the state goes away, return 1: then only this save fails. Mandatory.
+    /// S. Writes the state. Return 0 to decline; no checkpoint is then saved until rsl_machine_allow_save_state. The writer belongs to the
+    /// library. If the writer fails, as it does when the receiver of the state goes away, return 1: then only this save fails. Mandatory.
     pub try_save_state: Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer) -> i32>,
     /// S. A checkpoint of the state after seq is durable in file.
     pub state_saved: Option<unsafe extern "C" fn(ctx: *mut c_void, seq: u64, file: *const std::ffi::c_char)>,
@@ -88,21 +88,21 @@ pub struct rsl_callbacks {
     >,
     /// X. The machine has become primary (1), or is not primary any more (0). Mandatory.
     pub notify_status: Option<unsafe extern "C" fn(ctx: *mut c_void, is_primary: i32)>,
-    /// X. Everything that earlier primaries got chosen is executed.
+    /// X. The machine has executed everything that was chosen under earlier primaries.
     pub notify_primary_recovered: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// X. The configuration has changed; cookie: that of the change if it was asked for here. Mandatory.
+    /// X. The configuration has changed. If this machine requested the change, cookie is the cookie of that request. Mandatory.
     pub notify_configuration_changed: Option<unsafe extern "C" fn(ctx: *mut c_void, cookie: *mut c_void)>,
     /// X. A configuration change that was asked for here will not be notified with its cookie. Mandatory.
     pub abort_change_configuration:
         Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
-    /// May this machine stand for election? NULL = yes.
+    /// Returns whether this machine may start an election. A NULL callback means yes.
     pub can_become_primary: Option<unsafe extern "C" fn(ctx: *mut c_void, sink: *mut rsl_cookie_sink) -> i32>,
-    /// Should a vote or Prepare of this member be answered? data: the primary cookie of its sender, NULL when there is
-    /// none. NULL = yes.
+    /// Returns whether a vote or Prepare of this member should be answered. data is the sender's primary cookie, or NULL if there is none.
+    /// A NULL callback means yes.
     pub accept_message: Option<
         unsafe extern "C" fn(ctx: *mut c_void, from: *const rsl_node, data: *const c_void, len: u32) -> i32,
     >,
-    /// Fills in ip and ports of a peer; 1 = usable. NULL = as RSL_CB_DEFAULT_RESOLVE.
+    /// Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like RSL_CB_DEFAULT_RESOLVE.
     pub resolve_node: Option<unsafe extern "C" fn(ctx: *mut c_void, node: *mut rsl_node) -> i32>,
     /// The machine has ended, or is about to: the last callback. Mandatory.
     pub shut_down: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status)>,
@@ -210,7 +210,7 @@ impl StateMachine for Machine {
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
         let Some(store) = *self.store.lock() else { return Ok(None) };
         let answers = || self.listens() && !self.has_failed();
-        // SAFETY: only a replica that starts or runs asks for the position, and the application listens.
+        // SAFETY: only a replica that starts or runs asks for the position, and the application still takes callbacks.
         let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
         // Without an answer from the application, no position is reported, because the log before a reported position
@@ -330,7 +330,7 @@ impl StateMachine for Machine {
 /// can_become_primary. The bytes are copied.
 ///
 /// # Safety
-/// `sink` is the one of the running callback; `data` is valid for `len` bytes.
+/// `sink` was passed to the running callback; `data` is valid for `len` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_cookie_sink_set(
     sink: *mut rsl_cookie_sink,
@@ -372,10 +372,10 @@ impl ThreadSpawner for AppThreads {
     fn spawn(&self, name: &str, priority: Priority, body: Body) -> io::Result<()> {
         let Some(spawn) = self.0.spawn else { return Err(io::ErrorKind::Unsupported.into()) };
         let arg = Box::into_raw(Box::new(body));
-        // SAFETY: as `rsl_spawn` demands of the application; `thread_main` takes what is passed here.
+        // SAFETY: the application's function follows the contract of `rsl_spawn`, and `arg` is the box that `thread_main` expects.
         let result = unsafe { spawn(self.0.ctx, Some(thread_main), priority as i32, arg.cast()) };
         if result != 0 {
-            // SAFETY: with this result the application has promised not to run it, so the box is still ours.
+            // SAFETY: with this result the application has promised not to run `thread_main`, so the box is still ours.
             drop(unsafe { Box::from_raw(arg) });
             return Err(io::Error::other(format!(
                 "the application could not create the thread {name}: {result}"

@@ -13,7 +13,7 @@ use crate::guard::Fail;
 use crate::machine::rsl_machine;
 use crate::types::rsl_member_view;
 
-/// Alone in its decree.
+/// The request gets a decree of its own.
 pub const RSL_REQ_EXCLUSIVE: u32 = 0x1;
 /// With RSL_REQ_EXCLUSIVE: the last request that this machine takes.
 pub const RSL_REQ_LAST: u32 = 0x2;
@@ -36,10 +36,10 @@ fn below_4_gib(request: &[u8]) -> Result<&[u8], Fail> {
     }
 }
 
-/// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, any value, comes back
+/// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, which may have any value, comes back
 /// in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
 ///
-/// RSL_INVALID_PARAMETER when it is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
+/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
 /// RSL_E_TOO_LARGE.
 ///
 /// # Safety
@@ -61,12 +61,12 @@ pub unsafe extern "C" fn rsl_machine_replicate(
 }
 
 /// Submits a request on any machine of the set. It goes to the primary, which needs ABI 1.10 too, and waits through elections for up to
-/// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back
-/// on this machine, in exactly one execute_replicated or abort_request. Aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL the request is
-/// never executed; with RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN it may be, without its cookie.
+/// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on
+/// this machine, in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL is
+/// never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its cookie.
 ///
-/// RSL_INVALID_PARAMETER when it is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied, RSL_SHUTTING_DOWN,
-/// RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied,
+/// RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -89,7 +89,7 @@ pub unsafe extern "C" fn rsl_machine_forward(
 /// to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
 /// abort_request.
 ///
-/// RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
+/// Errors: RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
 /// RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
@@ -116,7 +116,7 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
 /// majority for that and writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
 /// exactly one execute_fast_read or, after timeout_ms, abort_request.
 ///
-/// RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
+/// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -138,12 +138,12 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
 
 /// Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
 /// them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
-/// abort_change_configuration. It stays in this process; what peers should see goes into the cookie of the set.
+/// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the cookie of the set.
 ///
-/// RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
+/// Errors: RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
 ///
 /// # Safety
-/// `machine` is a handle; `members` as the rules of this library say.
+/// `machine` is a handle; `members` follows the pointer rules of this library.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_change_configuration(
     machine: *mut rsl_machine,
@@ -161,7 +161,7 @@ pub unsafe extern "C" fn rsl_machine_change_configuration(
 /// Copies a checkpoint from a peer that has one at least as new, on a new thread. After RSL_OK there is exactly one
 /// state_copied with this cookie.
 ///
-/// RSL_SHUTTING_DOWN, RSL_E_STATE.
+/// Errors: RSL_SHUTTING_DOWN, RSL_E_STATE.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -172,12 +172,13 @@ pub unsafe extern "C" fn rsl_machine_copy_state(
 ) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
         let copy = |replica: &Replica| replica.copy_state_from_replica(cookie_in(cookie));
-        // The function of rsl_spawn runs on this thread.
+        // The application's spawn function runs on this thread, and may cancel the call.
         crate::cancel::cancellable(|| machine.machine.require(copy)?.map_err(Fail::from))
     })
 }
 
-/// Asks for one candidacy; where load or execution is in its way, it is tried for up to an election delay.
+/// Asks the machine to start one election. If a checkpoint or the execution prevents that, the machine keeps trying for up to an election
+/// delay.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -186,8 +187,8 @@ pub unsafe extern "C" fn rsl_machine_attempt_promotion(machine: *mut rsl_machine
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::attempt_promotion) })
 }
 
-/// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless the
-/// exit policy says otherwise. Ignored unless primary, below version 5, and without a possible successor.
+/// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless the exit policy says
+/// otherwise. The call is ignored if the machine is not primary, the version is below 5, or no other member can take over.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -196,7 +197,7 @@ pub unsafe extern "C" fn rsl_machine_relinquish_primary(machine: *mut rsl_machin
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::relinquish_primary) })
 }
 
-/// Another election delay from the next deadline on; 0 counts as 100 ms.
+/// Sets the election delay, which applies from the next deadline on; 0 counts as 100 ms.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -211,7 +212,7 @@ pub unsafe extern "C" fn rsl_machine_change_election_delay(
     })
 }
 
-/// Suspends (0) or allows saving checkpoints. Not kept over a restart.
+/// Suspends (0) or allows saving checkpoints. The choice does not survive a restart.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -222,7 +223,7 @@ pub unsafe extern "C" fn rsl_machine_allow_save_state(machine: *mut rsl_machine,
     })
 }
 
-/// The payload of this machine's vote answers, from the next one on.
+/// Sets the payload of this machine's answers to votes, from the next answer on.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -233,7 +234,7 @@ pub unsafe extern "C" fn rsl_machine_set_vote_payload(machine: *mut rsl_machine,
     })
 }
 
-/// Whether messages are answered, where RSL_CFG_GLOBAL_ACCEPT_FLAG says that this flag decides.
+/// Sets whether the machine answers messages. This applies only with RSL_CFG_GLOBAL_ACCEPT_FLAG.
 ///
 /// # Safety
 /// `machine` is a handle.

@@ -16,13 +16,13 @@ enum Call {
     Cancelled,
 }
 
-// These have no destructor, so they can still be used while the process exits.
+// These thread-locals have no destructor, so they can still be used while the process exits.
 thread_local! {
     static CALL: Cell<Call> = const { Cell::new(Call::None) };
     static REASON: Cell<*mut c_void> = const { Cell::new(ptr::null_mut()) };
 }
 
-/// What [`leave`] unwinds with.
+/// The panic payload with which [`leave`] unwinds.
 struct Left;
 
 /// Runs a call that its callbacks can cancel. The result is then RSL_E_CALLBACK.
@@ -42,16 +42,16 @@ pub(crate) fn is_cancelled() -> bool {
     CALL.get() == Call::Cancelled
 }
 
-/// Ends a restore where it is. Only frames of the library are unwound, and the files stay as after a crash at this point.
+/// Abandons a restore at once. Only frames of the library are unwound, and the files stay as after a crash at this point.
 pub(crate) fn leave() -> ! {
     resume_unwind(Box::new(Left));
 }
 
-/// For a callback that cannot continue, such as one that has caught an exception: gives up the rsl_machine_initialize,
-/// rsl_machine_replay*, rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases
-/// what it holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
+/// For a callback that cannot continue, such as one that has caught an exception: cancels the rsl_machine_initialize, rsl_machine_replay*,
+/// rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases what it
+/// holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
 ///
-/// RSL_E_STATE when this thread is in no such call, or that is cancelled already.
+/// Errors: RSL_E_STATE when this thread is in no such call, or the call has already been cancelled.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_cancel_call(reason: *mut c_void) -> rsl_status {
     guard!(status, [] {
@@ -64,7 +64,7 @@ pub extern "C" fn rsl_cancel_call(reason: *mut c_void) -> rsl_status {
     })
 }
 
-/// The reason of the last rsl_cancel_call on this thread, once; else NULL.
+/// Returns the reason of the last rsl_cancel_call on this thread, and clears it. Returns NULL if there is none.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_take_cancel_reason() -> *mut c_void {
     REASON.replace(ptr::null_mut())

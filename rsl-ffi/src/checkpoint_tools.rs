@@ -42,10 +42,10 @@ fn refused(error: &RewriteError) -> Fail {
 /// configuration_number. Members are ignored in versions 1 and 2, and may be NULL there. Calls save once, on this thread. The file appears
 /// when it is complete.
 ///
-/// RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
+/// Errors: RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
 ///
 /// # Safety
-/// `dir` is a string; `members_or_null` as the rules of this library say; `save` can be called with `ctx`.
+/// `dir` is a string; `members_or_null` follows the pointer rules of this library; `save` can be called with `ctx`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_checkpoint_save(
     dir: *const c_char,
@@ -76,13 +76,13 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
     })
 }
 
-/// Replaces the members in a checkpoint file; its state stays. version_or_0: 0 keeps the protocol version, which must be
-/// at least 3; 3 and 4 set it. The file is replaced when its successor is complete.
+/// Replaces the members in a checkpoint file; its state stays. version_or_0: 0 keeps the protocol version, which must be at least 3; 3 and
+/// 4 set it. The file is replaced only when the new file is complete.
 ///
-/// RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
+/// Errors: RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
 ///
 /// # Safety
-/// `path` is a string; `members` as the rules of this library say.
+/// `path` is a string; `members` follows the pointer rules of this library.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_checkpoint_set_members(
     path: *const c_char,
@@ -98,7 +98,7 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
             4 => Some(ProtocolVersion::V4),
             other => return Err(Fail::argument(format!("version_or_0: {other}"))),
         };
-        // The caller may have read the cookie from this file, so it may contain a wish for other members.
+        // The caller may have read the cookie from this file, so the cookie may still record a requested change of the members.
         let members = members.without_wish().unwrap_or(members);
         change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
     })
@@ -110,7 +110,7 @@ fn disk() -> Arc<dyn Disk> {
 
 /// The members in a checkpoint file, with their cookie. Release the set with rsl_member_set_free.
 ///
-/// RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for one older than version 3.
+/// Errors: RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for a checkpoint older than version 3.
 ///
 /// # Safety
 /// `path` is a string; `out` can be written.
@@ -131,9 +131,9 @@ pub unsafe extern "C" fn rsl_checkpoint_get_members(
     })
 }
 
-/// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at.
-/// ERROR_INVALID_PARAMETER for NULL or nothing, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when
-/// the buffer has only the beginning of the path.
+/// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at. ERROR_INVALID_PARAMETER
+/// for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when the buffer has only the
+/// beginning of the path.
 ///
 /// # Safety
 /// `dir` is a string; `buffer` is valid for `cap` bytes.

@@ -8,7 +8,7 @@ pub type rsl_status = i32;
 
 /// Done. For a request: accepted, its cookie comes back exactly once.
 pub const RSL_OK: rsl_status = 0;
-/// This replica is not far enough for the fast read.
+/// This replica has not yet executed the decree that the fast read needs.
 pub const RSL_FAST_READ_STALE: rsl_status = 1;
 /// This replica is not the primary. For an aborted request: its outcome is unknown.
 pub const RSL_NOT_PRIMARY: rsl_status = 2;
@@ -16,7 +16,7 @@ pub const RSL_NOT_PRIMARY: rsl_status = 2;
 pub const RSL_SHUTTING_DOWN: rsl_status = 3;
 /// A primary of an earlier bootstrap has been seen.
 pub const RSL_ALREADY_BOOTSTRAPPED: rsl_status = 4;
-/// The bootstrap did not come to a primary in time, or cannot.
+/// The bootstrap did not produce a primary in time, or cannot succeed.
 pub const RSL_BOOTSTRAP_FAILED: rsl_status = 5;
 /// An argument that the library understands but cannot use: an empty or oversized request, an unusable member set.
 pub const RSL_INVALID_PARAMETER: rsl_status = 6;
@@ -24,7 +24,7 @@ pub const RSL_INVALID_PARAMETER: rsl_status = 6;
 pub const RSL_QUEUE_FULL: rsl_status = 100;
 /// A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
 pub const RSL_NOT_FORWARDED: rsl_status = 101;
-/// NULL, out of range or malformed.
+/// An argument is NULL, out of range or malformed.
 pub const RSL_E_ARGUMENT: rsl_status = -1;
 /// The machine is not initialised, was unloaded, or is running already.
 pub const RSL_E_STATE: rsl_status = -2;
@@ -32,7 +32,7 @@ pub const RSL_E_STATE: rsl_status = -2;
 pub const RSL_E_REENTRANT: rsl_status = -3;
 /// The buffer is too small; the needed count was written.
 pub const RSL_E_BUFFER_TOO_SMALL: rsl_status = -4;
-/// A struct_size that cannot be, or a field this library does not know is used.
+/// A struct_size is invalid, or the caller uses a field that this library does not know.
 pub const RSL_E_ABI: rsl_status = -5;
 /// The configuration is refused.
 pub const RSL_E_CONFIG: rsl_status = -6;
@@ -42,11 +42,11 @@ pub const RSL_E_IO: rsl_status = -7;
 pub const RSL_E_CORRUPT: rsl_status = -8;
 /// A port cannot be listened on.
 pub const RSL_E_NETWORK: rsl_status = -9;
-/// TLS was asked for and cannot be had.
+/// TLS was requested, but cannot be set up.
 pub const RSL_E_TLS: rsl_status = -10;
 /// There is no such member or checkpoint.
 pub const RSL_E_NOT_FOUND: rsl_status = -11;
-/// Above a limit.
+/// An argument exceeds a size limit.
 pub const RSL_E_TOO_LARGE: rsl_status = -12;
 /// A callback reported failure.
 pub const RSL_E_CALLBACK: rsl_status = -13;
@@ -68,7 +68,7 @@ pub const RSL_WIN32_INVALID_HANDLE: rsl_win32 = 6;
 pub const RSL_WIN32_OUT_OF_MEMORY: rsl_win32 = 14;
 /// Win32: the data is damaged.
 pub const RSL_WIN32_CRC: rsl_win32 = 23;
-/// Win32: in use by somebody else.
+/// Win32: the file is in use by somebody else.
 pub const RSL_WIN32_SHARING_VIOLATION: rsl_win32 = 32;
 /// Win32: the end of the stream.
 pub const RSL_WIN32_HANDLE_EOF: rsl_win32 = 38;

@@ -1,4 +1,4 @@
-//! C values to values of the library, and back.
+//! Converts C values to the library's values, and back.
 
 use std::ffi::c_char;
 use std::net::Ipv4Addr;
@@ -25,7 +25,7 @@ fn until_nul<const N: usize>(array: &[c_char; N]) -> Option<Vec<u8>> {
     Some(array[..end].iter().map(|byte| byte.to_ne_bytes()[0]).collect())
 }
 
-/// Text into an array with a NUL; what is too long is cut.
+/// Copies text into a NUL-terminated array, and truncates it if it is too long.
 pub(crate) fn into_array<const N: usize>(text: &[u8]) -> [c_char; N] {
     let mut array = [0; N];
     for (to, from) in array[..N - 1].iter_mut().zip(text) {
@@ -34,7 +34,7 @@ pub(crate) fn into_array<const N: usize>(text: &[u8]) -> [c_char; N] {
     array
 }
 
-/// A member id in an array [HARD-505].
+/// Reads a member id from a NUL-terminated array [HARD-505].
 pub(crate) fn member_id(array: &[c_char; RSL_MEMBER_ID_SIZE]) -> Result<MemberId, Fail> {
     let id = until_nul(array).ok_or_else(|| Fail::argument("the member id has no terminating zero"))?;
     MemberId::from_bytes(&id).map_err(|error| Fail::argument(error.to_string()))
@@ -81,14 +81,14 @@ pub(crate) fn unknown_node() -> rsl_node {
 /// Converts a member set. The library checks later whether the set can be used.
 ///
 /// # Safety
-/// The pointers of `view` are NULL or valid as its counts say.
+/// The pointers of `view` are NULL or valid for the lengths that `view` gives.
 pub(crate) unsafe fn members(view: &rsl_member_view) -> Result<MemberSet, Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let nodes = unsafe { items(view.nodes, view.node_count) }.map_err(|fail| fail.about("nodes"))?;
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let cookie =
         unsafe { bytes(view.cookie, view.cookie_len as usize) }.map_err(|fail| fail.about("cookie"))?;
-    // One more than the limit is enough for the set to be refused, so the rest is not copied.
+    // One byte or node above the limit is enough for the set to be refused, so the rest is not copied.
     let cookie = &cookie[..cookie.len().min(MAX_MEMBER_SET_COOKIE + 1)];
     let nodes = nodes.iter().take(usize::from(u16::MAX) + 1).map(node).collect::<Result<_, _>>()?;
     Ok(MemberSet { nodes, cookie: Bytes::copy_from_slice(cookie) })
@@ -119,7 +119,7 @@ fn mib(count: i64) -> ByteSize {
     u64::try_from(count).map_or(ByteSize::bytes(u64::MAX), ByteSize::mib)
 }
 
-/// The configuration, checked.
+/// Converts and checks the configuration.
 pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Result<Config, ConfigError> {
     let has = |flag| config.flags & flag != 0;
     let short = |count: u32| seconds(i64::from(count));

@@ -1,4 +1,5 @@
-//! For hosts with several domains in one process, whose functions die with their domain: AppDomains, plug-ins.
+//! Support for processes with several domains, such as AppDomains or plug-ins, whose functions become invalid when their domain is
+//! unloaded.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -41,8 +42,8 @@ pub(crate) fn notifying() -> (RwLockReadGuard<'static, ()>, rsl_notify_fn) {
     (NOTIFYING.read_recursive(), THREAD_NOTIFY.get())
 }
 
-/// Says who is asked before the library ends the process for this machine, instead of the policy of rsl_set_exit_policy;
-/// NULL = that one again. A failed assertion belongs to no machine. The struct is copied.
+/// Sets the exit policy that is asked before the library ends the process for this machine. It overrides the policy of rsl_set_exit_policy,
+/// and NULL removes the override. A failed assertion belongs to no machine. The struct is copied.
 ///
 /// # Safety
 /// `machine` is a handle; `policy_or_null` as for rsl_set_exit_policy.
@@ -60,8 +61,8 @@ pub unsafe extern "C" fn rsl_machine_set_exit_policy(
     })
 }
 
-/// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init; a NULL function =
-/// to the function of rsl_init again. *notify gets what was set before.
+/// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init. A NULL function restores the function
+/// of rsl_init. On return, *notify holds the previous function.
 ///
 /// # Safety
 /// `notify` can be read and written; its function is callable on this thread until it is replaced.
@@ -74,8 +75,7 @@ pub unsafe extern "C" fn rsl_swap_thread_notify(notify: *mut rsl_notify_fn) -> r
     })
 }
 
-/// Removes the notify function of rsl_init if it is this one; logging continues. Waits up to 2 s for notifications in
-/// progress.
+/// Removes the notify function of rsl_init if it equals notify; logging continues. Waits up to 2 s for notifications in progress.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_remove_notify(notify: rsl_notify_fn) {
     guard!((), [] {

@@ -14,7 +14,8 @@ use crate::guard::{Fail, dead, no_panic};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::waiting::Waiting;
 
-/// The longest time that the release of a running machine waits for its end. A callback may hang, or wait for the caller.
+/// How long releasing a running machine waits for the machine to end. The wait is limited, because a callback may hang or wait for the
+/// caller.
 const ABANDONING: Duration = Duration::from_secs(1);
 
 /// Makes a started machine call `attend` when its replica ends.
@@ -69,18 +70,19 @@ fn attend(machine: &Machine, reason: StopReason) {
     machine.set_life(Life::Idle);
 }
 
-/// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
-/// end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
-/// the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
-/// machine, or of one that this machine is unloading: there it only begins. No-op when nothing runs. The machine may be initialised again.
+/// Ends the machine: chosen decrees finish, waiting requests are aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads end and
+/// ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn, the process ends with
+/// code 0 unless the exit policy says otherwise. The call waits for all these steps. Inside a callback of this machine, or of a machine
+/// that this machine is unloading, it only begins them. It does nothing if the machine is not running. The machine may be initialised
+/// again.
 ///
-/// RSL_E_CALLBACK after rsl_cancel_call.
+/// Errors: RSL_E_CALLBACK after rsl_cancel_call.
 ///
 /// # Safety
 /// `machine` is a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_unload(machine: *mut rsl_machine) -> rsl_status {
-    // shut_down may release the handle.
+    // The machine is cloned, because shut_down may release the handle.
     guard!(status, [machine = handle(machine)] { unload(&Arc::clone(&machine.machine)) })
 }
 
@@ -101,8 +103,8 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
     unloaded
 }
 
-/// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
-/// rsl_cancel_call the remaining ones keep running.
+/// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After rsl_cancel_call the
+/// remaining machines keep running.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_unload_all() {
     guard!((), [] {
@@ -129,13 +131,13 @@ pub extern "C" fn rsl_unload_all() {
     });
 }
 
-/// Ends this machine alone, because the application cannot continue: it logs the reason, aborts, and calls shut_down. The process
-/// continues, and the machine may be initialised again. During a start, that fails instead. Never waits.
+/// Ends this machine alone, because the application cannot continue: it logs the reason, aborts waiting requests, and calls shut_down. The
+/// process continues, and the machine may be initialised again. If the machine is starting, the start fails instead. Never waits.
 ///
-/// Call it inside the callback that fails, and return from that as usual. The decree gets no further execute_replicated and no
-/// after_execute; its other cookies, unless NULL, come back in abort_request. A restart executes it again.
+/// Call it inside the callback that fails, and return from that callback as usual. The decree gets no further execute_replicated and no
+/// after_execute; its other cookies, unless NULL, come back in abort_request. After a restart, the decree is executed again.
 ///
-/// RSL_E_STATE. Since ABI 1.10.
+/// Errors: RSL_E_STATE. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle; `reason_or_null` is a string or NULL.
@@ -145,7 +147,7 @@ pub unsafe extern "C" fn rsl_machine_fail(
     reason_or_null: *const c_char,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
-        // A message of the system may have any encoding. That must not keep the machine running.
+        // The reason may be a system message in any encoding. Invalid UTF-8 must not keep the machine from ending.
         let reason = if reason_or_null.is_null() {
             "no reason given".into()
         } else {
@@ -156,15 +158,15 @@ pub unsafe extern "C" fn rsl_machine_fail(
     })
 }
 
-/// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of
-/// this machine it is rsl_machine_abandon. NULL is allowed.
+/// Releases a machine. If the machine is running, it is stopped first, with all its callbacks, without ending the process. Inside a
+/// callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
 ///
 /// # Safety
 /// `machine` is NULL or a handle that nobody uses any more.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_destroy(machine: *mut rsl_machine) {
     guard!((), [] {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         unsafe { release(machine, destroy) }
     });
 }
@@ -181,15 +183,15 @@ fn destroy(machine: &Machine) {
     }
 }
 
-/// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. One that runs
-/// is ended without ending the process; the call waits up to a second for that. NULL is allowed.
+/// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. If the machine is running,
+/// it is stopped without ending the process; the call waits up to a second for that. NULL is allowed.
 ///
 /// # Safety
 /// `machine` is NULL or a handle that nobody uses any more.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_abandon(machine: *mut rsl_machine) {
     guard!((), [] {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         unsafe { release(machine, abandon) }
     });
 }
@@ -212,7 +214,7 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     if handle.is_null() {
         return Ok(());
     }
-    // SAFETY: the caller passes a handle; this also finds one that was released before.
+    // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already released.
     let machine = &unsafe { crate::guard::handle(handle) }?.machine;
     if is_exiting() {
         // The caller is a destructor of the application during the exit. The end of the process releases everything.
@@ -220,11 +222,11 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
         return Ok(());
     }
     end(machine);
-    // A callback that has begun may still call with the handle.
+    // Free the handle only if the machine is idle, because a running callback may still use it.
     if machine.life() == Life::Idle {
         crate::domains::forget(handle);
         dead(handle);
-        // SAFETY: made by `Box::into_raw` in `rsl_machine_create`, and released once, as the caller promises.
+        // SAFETY: the handle was made by `Box::into_raw` in `rsl_machine_create`, and is released once, as the caller promises.
         drop(unsafe { Box::from_raw(handle) });
     }
     Ok(())

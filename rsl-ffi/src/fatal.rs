@@ -34,7 +34,7 @@ pub(crate) fn fatal(what: &str) -> ! {
         }
     }
     static TOLD: AtomicBool = AtomicBool::new(false);
-    // A callback below may come here again.
+    // Report only once, because a callback below may call `fatal` again.
     if !TOLD.swap(true, Ordering::Relaxed) {
         tracing::error!(assert = true, "{what}");
         notify(LEVEL_ASSERT, LOG_COMMON, what);
@@ -56,7 +56,7 @@ fn fail_fast(_: &str) -> ! {
     std::process::abort();
 }
 
-/// Ends the process so that Windows Error Reporting sees it: an exception of number 1653, its parameter the text [API-116].
+/// Ends the process so that Windows Error Reporting sees it: raises exception 1653, with the text as its parameter [API-116].
 #[cfg(windows)]
 fn fail_fast(what: &str) -> ! {
     use windows_sys::Win32::Foundation::ERROR_FAIL_FAST_EXCEPTION;
@@ -70,7 +70,7 @@ fn fail_fast(what: &str) -> ! {
         ..EXCEPTION_RECORD::default()
     };
     record.ExceptionInformation[0] = what.as_ptr().expose_provenance();
-    // SAFETY: the record is valid, and so is the text that it names; without a context that of the caller is taken.
+    // SAFETY: the record is valid, and so is the text that it names. A NULL context means the caller's context.
     unsafe {
         RaiseFailFastException(&raw const record, std::ptr::null(), FAIL_FAST_GENERATE_EXCEPTION_ADDRESS)
     };
@@ -98,7 +98,7 @@ pub(crate) fn exit_now() -> ! {
     crate::system::exit_process(0);
 }
 
-/// Text for C; a NUL inside ends it.
+/// Converts text to a C string, and cuts it at the first NUL.
 pub(crate) fn c_text(text: &str) -> CString {
     let text = text.split('\0').next().unwrap_or_default();
     CString::new(text).unwrap_or_default()

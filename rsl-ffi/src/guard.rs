@@ -79,7 +79,7 @@ macro_rules! guard {
 }
 
 impl Fail {
-    /// Names the argument it is about.
+    /// Prefixes the error text with the name of the argument.
     pub(crate) fn about(self, name: &str) -> Fail {
         Fail { text: format!("{name}: {}", self.text), ..self }
     }
@@ -91,8 +91,7 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
         Ok(()) => RSL_OK,
         Err(fail) => {
             let code = fail.code;
-            // A failed start and a stale read have these two codes, and only the last error tells the caller their
-            // reason.
+            // Two positive codes also set the last error, because nothing else tells the caller why a start has failed or a read is stale.
             if code < 0 || code == RSL_INVALID_PARAMETER || code == crate::RSL_FAST_READ_STALE {
                 remember(fail);
             }
@@ -150,12 +149,12 @@ impl Drop for Inside {
     }
 }
 
-/// Whether the calling thread is inside a callback of the process.
+/// Whether the calling thread is inside a process-wide callback: for a log entry, a notification or the exit policy.
 pub(crate) fn inside_process_callback() -> bool {
     DEPTH.with(Cell::get) > 0
 }
 
-/// Fails inside callbacks of the process.
+/// Fails if the calling thread is inside a process-wide callback, such as the log callback.
 pub(crate) fn outside_process_callback(what: &str) -> Result<(), Fail> {
     if inside_process_callback() { Err(reentrant(what)) } else { Ok(()) }
 }
@@ -166,12 +165,12 @@ pub(crate) fn reentrant(what: &str) -> Fail {
     Fail::new(RSL_E_REENTRANT, format!("{what} must not be called from this callback"))
 }
 
-/// A struct, or an error for NULL.
+/// Borrows the caller's struct. Fails for NULL.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading during `'a`.
 pub(crate) unsafe fn borrow<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { pointer.as_ref() }.ok_or_else(|| Fail::argument("is NULL"))
 }
 
@@ -180,17 +179,17 @@ pub(crate) unsafe fn borrow<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
 /// # Safety
 /// `pointer` is NULL or valid during `'a`, and nothing else uses it meanwhile.
 pub(crate) unsafe fn borrow_mut<'a, T>(pointer: *mut T) -> Result<&'a mut T, Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { pointer.as_mut() }.ok_or_else(|| Fail::argument("is NULL"))
 }
 
-/// A handle, or an error for NULL; a released one ends the process in debug builds [CABI-16].
+/// Borrows a handle, and fails for NULL. In debug builds, a handle that was already released ends the process [CABI-16].
 ///
 /// # Safety
 /// `pointer` is NULL or a handle that lives during `'a`.
 pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
     check_live(pointer);
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { borrow(pointer) }
 }
 
@@ -200,16 +199,16 @@ pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
 /// `pointer` is NULL or a handle that lives during `'a` and is used by one thread at a time.
 pub(crate) unsafe fn handle_mut<'a, T>(pointer: *mut T) -> Result<&'a mut T, Fail> {
     check_live(pointer);
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { borrow_mut(pointer) }
 }
 
-/// A string.
+/// Borrows a C string. Fails if it is NULL or not UTF-8.
 ///
 /// # Safety
 /// `pointer` is NULL or points at a NUL-terminated string that is valid during `'a`.
 pub(crate) unsafe fn text<'a>(pointer: *const c_char) -> Result<&'a str, Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { text_or_null(pointer) }?.ok_or_else(|| Fail::argument("is NULL"))
 }
 
@@ -221,7 +220,7 @@ pub(crate) unsafe fn any_text_or_null<'a>(pointer: *const c_char) -> Result<Opti
     if pointer.is_null() {
         return Ok(None);
     }
-    // SAFETY: not NULL, and as the caller promises.
+    // SAFETY: `pointer` is not NULL, and the caller guarantees that it points to a valid C string.
     Ok(Some(unsafe { CStr::from_ptr(pointer) }.to_string_lossy()))
 }
 
@@ -233,21 +232,21 @@ pub(crate) unsafe fn text_or_null<'a>(pointer: *const c_char) -> Result<Option<&
     if pointer.is_null() {
         return Ok(None);
     }
-    // SAFETY: not NULL, and as the caller promises.
+    // SAFETY: `pointer` is not NULL, and the caller guarantees that it points to a valid C string.
     let text = unsafe { CStr::from_ptr(pointer) }.to_str();
     text.map(Some).map_err(|_| Fail::argument("is not UTF-8"))
 }
 
-/// Bytes; NULL is an error unless there are none.
+/// Borrows `len` bytes. NULL is an error unless `len` is 0.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading `len` bytes during `'a`.
 pub(crate) unsafe fn bytes<'a>(pointer: *const c_void, len: usize) -> Result<&'a [u8], Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { items(pointer.cast(), len) }
 }
 
-/// An array; NULL is an error unless it is empty.
+/// Borrows an array. NULL is an error unless `len` is 0.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading `len` items during `'a`.
@@ -261,15 +260,15 @@ pub(crate) unsafe fn items<'a, T>(pointer: *const T, len: usize) -> Result<&'a [
     if len.checked_mul(size_of::<T>()).is_none_or(|bytes| isize::try_from(bytes).is_err()) {
         return Err(Fail::argument("is longer than memory"));
     }
-    // SAFETY: not NULL, not longer than can be, and as the caller promises.
+    // SAFETY: the checks above show that `pointer` is not NULL, and that the size fits in `isize`. The caller guarantees valid memory.
     Ok(unsafe { std::slice::from_raw_parts(pointer, len) })
 }
 
-/// A buffer to fill; NULL is an error unless it is empty.
+/// Borrows a buffer to fill. NULL is an error unless `len` is 0.
 ///
 /// # Safety
-/// `pointer` is NULL or valid for writing `len` items during `'a`, and nothing else uses them meanwhile. What they hold
-/// is a valid `T` already, or `T` takes any bytes.
+/// `pointer` is NULL or valid for writing `len` items during `'a`, and nothing else uses them meanwhile. The items are already valid values
+/// of `T`, or every bit pattern is a valid `T`.
 pub(crate) unsafe fn buffer<'a, T>(pointer: *mut T, len: usize) -> Result<&'a mut [T], Fail> {
     if len == 0 {
         return Ok(&mut []);
@@ -280,7 +279,7 @@ pub(crate) unsafe fn buffer<'a, T>(pointer: *mut T, len: usize) -> Result<&'a mu
     if len.checked_mul(size_of::<T>()).is_none_or(|bytes| isize::try_from(bytes).is_err()) {
         return Err(Fail::argument("is longer than memory"));
     }
-    // SAFETY: not NULL, not longer than can be, and as the caller promises.
+    // SAFETY: the checks above show that `pointer` is not NULL, and that the size fits in `isize`. The caller guarantees valid memory.
     Ok(unsafe { std::slice::from_raw_parts_mut(pointer, len) })
 }
 
@@ -306,7 +305,7 @@ pub(crate) struct Out<T>(*mut T);
 
 impl<T> Out<T> {
     pub(crate) fn set(&self, value: T) {
-        // SAFETY: whoever made this promised that it can be written.
+        // SAFETY: the caller of `out` or `out_or_null` promised that the pointer is valid for writing.
         unsafe { self.0.write(value) }
     }
 }

@@ -13,7 +13,7 @@ use crate::log::Entry;
 /// How many bytes of distinct titles are kept for one source line. Most lines have one title, but some put values into
 /// their title.
 const BYTES_PER_LINE: usize = 64 << 10;
-/// The title that replaces an entry's own title when that cannot be kept.
+/// The title that replaces an entry's own title when that title cannot be kept.
 const SUBSTITUTE: &CStr = c"see the text of this entry";
 
 static TEXTS: Mutex<Texts> = Mutex::new(Texts::new());

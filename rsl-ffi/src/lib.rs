@@ -20,22 +20,21 @@
 //! | `streams.rs` | checkpoint streams |
 //! | `checkpoint_tools.rs` | offline tools for checkpoint files |
 //! | `replicated/` | `Replicated` over bytes, for new services: `include/rsl_replicated_c.h`, with rules of its own |
-//! | `vouch.rs` | the operator's word for a directory |
+//! | `vouch.rs` | lets a member vote although its log may be incomplete |
 //! | `process.rs`, `log.rs`, `log_files.rs` | process-wide settings; log entries |
 //! | `standard.rs` | lines on standard output and standard error |
 //!
 //! Rules that hold for every function, unless its comment says otherwise:
 //! - A NULL or malformed argument gives a negative code and changes nothing. Out-parameters are written on success only.
-//! - Input is borrowed for the call and copied. What callbacks get is theirs until they return.
-//! - Every function may be called from any thread and from callbacks, and waits for no callback. Creating, initializing,
-//!   replaying and destroying one machine is done in turn. No panic leaves the library: it ends the process as
-//!   `rsl_fatal` does.
-//! - A status is 0, a legacy code above it, or a negative code with a text; RSL_E_STATE on a machine that is not initialised.
+//! - Input is borrowed for the call and copied. The arguments of a callback are valid until it returns.
+//! - Every function may be called from any thread and from callbacks, and waits for no callback. Creating, initializing, replaying and
+//!   destroying one machine must not overlap. No panic leaves the library: it ends the process as `rsl_fatal` does.
+//! - A status is 0, a positive legacy code, or a negative code with a text; RSL_E_STATE on a machine that is not initialised.
 //! - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
 
 // The names of the C header are the names of the types.
 #![expect(non_camel_case_types, reason = "the names of the C header are the names of the types")]
-// They panic when the line cannot be written, which would end the application; see `standard.rs`.
+// The print macros panic when the line cannot be written, which would end the application; see `standard.rs`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 const _: () = assert!(size_of::<usize>() == 8, "64-bit targets only");

@@ -34,7 +34,7 @@ use std::sync::atomic::Ordering;
 /// rsl_machine_destroy. The create, initialize and destroy functions of one machine must not run at the same time.
 ///
 /// # Safety
-/// `callbacks` as the rules of this library say, its functions callable from any thread; `out` can be written.
+/// `callbacks` follows the pointer rules of this library, and its functions are callable from any thread; `out` can be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_create(
     callbacks: *const rsl_callbacks,
@@ -54,16 +54,17 @@ pub unsafe extern "C" fn rsl_machine_create(
 /// Starts the machine: restores its state from the working directory, listens, and joins the set. Blocks for the whole
 /// restore, whose callbacks run on this thread, and for minutes while a port is taken.
 ///
-/// With members it is configuration 1 of a directory that knows none; without (NULL) it waits to be bootstrapped, which
-/// needs version 4 or later. self is this node; version 1..6; spawn creates the threads that run callbacks, NULL = native
-/// threads with the default stack of the process. After a failure everything is released and the machine can be initialised again.
+/// If members is given, it becomes configuration 1 of a directory that has no configuration yet. If members is NULL, the machine waits to
+/// be bootstrapped, which needs version 4 or later. self is this node; version is 1..6. spawn creates the threads that run callbacks; NULL
+/// selects native threads with the default stack of the process. After a failure everything is released and the machine can be initialised
+/// again.
 ///
-/// RSL_E_STATE when it runs already, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after rsl_cancel_call,
-/// RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
+/// Errors: RSL_E_STATE when the machine is already running, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after
+/// rsl_cancel_call, RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be
+/// used.
 ///
 /// # Safety
-/// Pointers as the rules of this library say; the functions of `spawn` are callable from any thread until the machine is
-/// destroyed.
+/// All pointers follow the rules of this library; the functions of `spawn` are callable from any thread until the machine is destroyed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_initialize(
     machine: *mut rsl_machine,
@@ -144,7 +145,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
     })
 }
 
-/// Logs why a start fails, and notifies [API-46].
+/// Logs why a start fails, and notifies the application [API-46].
 fn failed(error: &StartError, title: &str) -> Fail {
     tracing::error!(%error, "{title}");
     notify(LEVEL_ERROR, LOG_RSL, title);
@@ -216,12 +217,13 @@ fn start(
     started.inspect_err(|_| machine.replica.store(None))
 }
 
-/// Executes the history in a directory, as far as its logs prove it, up to decree max_seq: without ports, threads or
+/// Executes the history in a directory, as far as its logs show it to be committed, up to decree max_seq: without ports, threads or
 /// writing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
-/// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With
-/// max_seq 0 nothing is done.
+/// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With max_seq 0 nothing
+/// is done.
 ///
-/// RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow it.
+/// Errors: RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow a
+/// replay.
 ///
 /// # Safety
 /// `machine` is a handle; `directory` is a string.
@@ -238,10 +240,11 @@ pub unsafe extern "C" fn rsl_machine_replay(
     })
 }
 
-/// As rsl_machine_replay; then the state is written to the directory checkpoint_dir as the checkpoint of decree
-/// checkpoint_seq, whatever it is the state of.
+/// As rsl_machine_replay; then the state is written to the directory checkpoint_dir as the checkpoint of decree checkpoint_seq, whatever
+/// decree the state has actually reached.
 ///
-/// RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the directory itself, RSL_E_IO when it cannot be written.
+/// Errors: RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the replayed directory, RSL_E_IO when the checkpoint cannot be
+/// written.
 ///
 /// # Safety
 /// As rsl_machine_replay; `checkpoint_dir` is a string.
@@ -296,10 +299,10 @@ pub unsafe extern "C" fn rsl_machine_is_running(machine: *const rsl_machine) -> 
 /// Adopts a first member set, sends it to the members and waits for the first primary. Waits up to
 /// timeout_sec, at least a second; after a timeout the set stays adopted.
 ///
-/// RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
+/// Errors: RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
 ///
 /// # Safety
-/// `machine` is a handle; `members` as the rules of this library say.
+/// `machine` is a handle; `members` follows the pointer rules of this library.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_bootstrap(
     machine: *mut rsl_machine,
@@ -315,8 +318,8 @@ pub unsafe extern "C" fn rsl_machine_bootstrap(
     })
 }
 
-/// Waits until the machine handles no more messages and timers; execution and fast reads continue. For tests.
-/// Without effect when it is paused already.
+/// Pauses the machine, and waits until it handles no more messages and timers; execution and fast reads continue. This is for tests. It has
+/// no effect if the machine is already paused.
 ///
 /// # Safety
 /// `machine` is a handle.

@@ -1,4 +1,4 @@
-//! Log entries of the library: to the application, to files, or to standard error; and notifications.
+//! Sends the library's log entries to the application, to files or to standard error, and delivers notifications.
 
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_void};
@@ -45,7 +45,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the end of logging, or of the process, waits for the remaining entries to be written.
 const END: Duration = Duration::from_secs(5);
 
-/// One entry, before it is known where it goes.
+/// A log entry that has not yet been routed to a sink.
 pub(crate) struct Entry {
     pub(crate) level: i32,
     pub(crate) log_id: i32,
@@ -62,11 +62,11 @@ pub(crate) type StandardError = OnceLock<Option<LogThread<String>>>;
 
 /// Where entries go.
 enum Sink {
-    /// `rsl_init` was not called [API-11].
+    /// To standard error, because `rsl_init` was not called [API-11].
     Stderr(StandardError),
     /// Nowhere [API-12].
     Nowhere,
-    /// To the application, which replaces files [CABI-29].
+    /// To the application's callback, in place of log files [CABI-29].
     Callback(rsl_log_fn, Context),
     /// To files. The number is the lowest level that is written for the area RSL. Other areas are written from
     /// `LEVEL_STATUS` on [API-111].
@@ -76,7 +76,7 @@ enum Sink {
 #[derive(Clone, Copy)]
 struct Context(*mut c_void);
 
-// SAFETY: given back to the application only, whose functions may be called from any thread.
+// SAFETY: the pointer is only passed back to the application, whose functions may be called from any thread.
 unsafe impl Send for Context {}
 // SAFETY: as above.
 unsafe impl Sync for Context {}
@@ -146,7 +146,7 @@ fn write_files(path: &Path) -> io::Result<LogThread<Line>> {
 
 /// Writes the buffered entries to the log files. It is called before the process ends.
 pub(crate) fn flush() {
-    // Whoever replaces the sink flushes the old one.
+    // If the lock is taken, another thread is replacing the sink, and that thread flushes the old sink.
     if let Some(Sink::Files(thread, _)) = SINK.try_read().as_deref() {
         thread.write(Line::flush(), Duration::ZERO);
         thread.finish(END);
@@ -187,7 +187,7 @@ pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
     notify_with(level, log_id, || (lasting(&Escaped(title).to_string()), None));
 }
 
-/// Logs a warning that must be seen although nobody may read the log.
+/// Logs a warning, and also notifies the application, because the log may go unread.
 pub(crate) fn warn_and_notify(title: &str) {
     tracing::warn!("{title}");
     if !NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
@@ -209,7 +209,7 @@ fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, 
         let (title, message) = texts();
         let message = message.as_ref().map_or(std::ptr::null(), |text| text.as_ptr());
         let _inside = Inside::enter();
-        // SAFETY: as `rsl_init` demands; the texts live until it returns.
+        // SAFETY: `rsl_init` requires a function that is callable from any thread. The texts live until the function returns.
         unsafe { notify(context.0, level, log_id, title.as_ptr(), message) };
     }
 }
@@ -220,7 +220,7 @@ fn deliver(entry: &Entry) {
         return;
     }
     to_sink(entry);
-    // The fatal path notifies of an assertion itself.
+    // Failed assertions are left out, because `fatal` sends their notification.
     let is_warning = matches!(entry.level, LEVEL_WARNING | LEVEL_ERROR | LEVEL_ALERT);
     if is_warning && NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
         notify_with(entry.level, entry.log_id, || {
@@ -281,7 +281,7 @@ fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
         text: text.as_ptr(),
     };
     let _inside = Inside::enter();
-    // SAFETY: as `rsl_init` demands; record and texts live until it returns.
+    // SAFETY: `rsl_init` requires a function that is callable from any thread. The record and its texts live until the function returns.
     unsafe { log(context.0, &raw const record) };
 }
 
@@ -306,7 +306,7 @@ const REPLICA_SPAN: &str = "rsl_core::replica_span";
 const OWN_LOG: u64 = 2 << 48;
 
 thread_local! {
-    /// The ids of the spans that this thread is in, innermost first. A callback of one replica may start another.
+    /// The ids of the spans that this thread is in, innermost first. A callback of one replica may start another replica.
     static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 

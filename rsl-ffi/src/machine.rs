@@ -23,7 +23,7 @@ pub struct rsl_machine {
 #[derive(Clone, Copy)]
 pub(crate) struct Context(pub(crate) *mut c_void);
 
-// SAFETY: never dereferenced here; the application promised that its callbacks may run on any thread.
+// SAFETY: the pointer is never dereferenced here; the application promised that its callbacks may run on any thread.
 unsafe impl Send for Context {}
 // SAFETY: as above.
 unsafe impl Sync for Context {}
@@ -36,7 +36,7 @@ pub(crate) struct Machine {
     pub(crate) settings: Mutex<Vec<(String, String)>>,
     /// Whether the machine's settings begin with the defaults of new services.
     pub(crate) is_new_service: AtomicBool,
-    /// Whether the settings begin with only those defaults of new services that change no callback's contract.
+    /// Whether the settings begin with the fast defaults: those defaults of new services that change no callback's contract.
     pub(crate) has_fast_defaults: AtomicBool,
     /// `None` for a state in memory.
     pub(crate) store: Mutex<Option<Store>>,
@@ -127,7 +127,7 @@ impl Machine {
         inside_process_callback() || self.with(Replica::is_inside_callback) == Some(true)
     }
 
-    /// Keeps the end of this run from ending the process.
+    /// Keeps the process alive when the running machine ends.
     pub(crate) fn keep_process(&self) {
         if let Life::Running { keep_process, .. } = &mut *self.life.lock() {
             *keep_process = true;

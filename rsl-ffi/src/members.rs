@@ -1,4 +1,4 @@
-//! Member sets that are handed out.
+//! Member sets that the library returns to the application.
 
 use std::ffi::c_void;
 
@@ -8,12 +8,12 @@ use crate::convert::c_node;
 use crate::guard::dead;
 use crate::types::rsl_node;
 
-/// A member set that was handed out; does not change.
+/// An immutable member set that the library has returned.
 pub struct rsl_member_set {
     _opaque: (),
 }
 
-/// What is behind the handle.
+/// The data that an `rsl_member_set` handle points to.
 pub(crate) struct MemberList {
     nodes: Vec<rsl_node>,
     cookie: Vec<u8>,
@@ -38,7 +38,7 @@ pub unsafe extern "C" fn rsl_member_set_count(set: *const rsl_member_set) -> usi
     guard!(0, [set = handle(set.cast::<MemberList>())] { Ok(set.nodes.len()) })
 }
 
-/// A member, as long as the set lives; NULL past the end.
+/// Returns the member at index, or NULL if index is past the end. The pointer is valid as long as the set lives.
 ///
 /// # Safety
 /// `set` is NULL or a handle.
@@ -49,7 +49,7 @@ pub unsafe extern "C" fn rsl_member_set_node(set: *const rsl_member_set, index: 
     })
 }
 
-/// The cookie, as long as the set lives, and its length; NULL and 0 when there is none. len may be NULL.
+/// Returns the cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may be NULL.
 ///
 /// # Safety
 /// `set` is NULL or a handle; `len_or_null` can be written unless it is NULL.
@@ -74,10 +74,10 @@ pub unsafe extern "C" fn rsl_member_set_cookie(
 pub unsafe extern "C" fn rsl_member_set_free(set: *mut rsl_member_set) {
     guard!((), [] {
         if !set.is_null() {
-            // SAFETY: the caller passes a handle; this also finds one that was released before.
+            // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already released.
             unsafe { crate::guard::handle(set.cast::<MemberList>()) }?;
             dead(set);
-            // SAFETY: made by `into_handle`, and released once, as the caller promises.
+            // SAFETY: the handle was made by `into_handle`, and is released once, as the caller promises.
             drop(unsafe { Box::from_raw(set.cast::<MemberList>()) });
         }
         Ok(())

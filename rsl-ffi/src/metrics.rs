@@ -31,10 +31,10 @@ pub unsafe extern "C" fn rsl_metrics(buffer: *mut c_char, cap: usize) -> usize {
     text.len()
 }
 
-/// Serves GET /metrics, /healthz and /readyz over HTTP at `address`, such as 127.0.0.1:9464, until the next call; NULL ends it.
-/// Port 0 chooses a free one; `port` gets it. There is no authentication.
+/// Serves GET /metrics, /healthz and /readyz over HTTP at `address`, such as 127.0.0.1:9464, until the next call; NULL stops the server.
+/// Port 0 chooses a free port, which is written to `port`. There is no authentication.
 ///
-/// RSL_E_IO when the address cannot be used: nothing is served then.
+/// Errors: RSL_E_IO when the address cannot be used: nothing is served then.
 ///
 /// # Safety
 /// `address_or_null` is a string or NULL, `port_or_null` NULL or valid for writing.

@@ -13,7 +13,7 @@ pub(crate) unsafe fn string<'a>(pointer: *const c_char) -> Result<&'a [u8], Fail
     if pointer.is_null() {
         return Err(Fail::argument("is NULL"));
     }
-    // SAFETY: not NULL, and as the caller promises.
+    // SAFETY: `pointer` is not NULL, and the caller guarantees that it points to a valid C string.
     Ok(unsafe { CStr::from_ptr(pointer) }.to_bytes())
 }
 
@@ -22,7 +22,7 @@ pub(crate) unsafe fn string<'a>(pointer: *const c_char) -> Result<&'a [u8], Fail
 /// # Safety
 /// As [`string`].
 pub(crate) unsafe fn path(pointer: *const c_char) -> Result<PathBuf, Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     from_bytes(unsafe { string(pointer) }?)
 }
 
@@ -32,7 +32,7 @@ pub(crate) unsafe fn path(pointer: *const c_char) -> Result<PathBuf, Fail> {
 /// # Safety
 /// As [`string`].
 pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf, Fail> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let given = unsafe { string(pointer) }?;
     let literal = from_bytes(given)?;
     if literal.exists() {

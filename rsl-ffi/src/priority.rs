@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 
 static PRIORITIES: RwLock<BTreeMap<usize, u32>> = RwLock::new(BTreeMap::new());
 
-/// A host name and its NUL, which gives an empty name an address of its own, too.
+/// A host name with a trailing NUL. The NUL ensures that even an empty name has a unique address in memory.
 struct Name(Vec<u8>);
 
 impl AsRef<[u8]> for Name {

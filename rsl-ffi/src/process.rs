@@ -20,9 +20,9 @@ use crate::types::{
     rsl_log_file, rsl_log_record, rsl_member_view, rsl_node, rsl_spawn, rsl_stats,
 };
 
-/// Changes that break callers.
+/// The major version of the ABI. It rises with changes that break callers.
 pub const RSL_ABI_MAJOR: u32 = 1;
-/// Additions.
+/// The minor version of the ABI. It rises with additions.
 pub const RSL_ABI_MINOR: u32 = 19;
 
 /// The longest wait for idle threads to end. A thread may hang on a disk or in a name look-up.
@@ -56,7 +56,7 @@ impl ExitPolicy {
             return 0;
         };
         let _inside = Inside::enter();
-        // SAFETY: as `rsl_set_exit_policy` demands.
+        // SAFETY: `rsl_set_exit_policy` requires a function that is callable with its context from any thread.
         let keep = unsafe { on_exit(policy.ctx, machine, reason, exit_code) };
         if reason == RSL_EXIT_REASON_FATAL { 0 } else { keep }
     }
@@ -94,7 +94,7 @@ pub extern "C" fn rsl_struct_size(which: i32) -> u64 {
 /// Fills in the legacy defaults; working_dir becomes NULL. struct_size is set by the caller.
 ///
 /// # Safety
-/// `config` is valid for the size it names.
+/// `config` is valid for as many bytes as its `struct_size` says.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_config_defaults(config: *mut rsl_config) -> rsl_status {
     guard!(status, [config = out_sized(config)] {
@@ -103,14 +103,14 @@ pub unsafe extern "C" fn rsl_config_defaults(config: *mut rsl_config) -> rsl_sta
     })
 }
 
-/// Installs logging and notifications. May be repeated: the new settings replace the old ones. Machines work without it;
-/// log entries go to standard error then. Its texts are copied; its functions stay in use.
+/// Installs logging and notifications. May be repeated: the new settings replace the old ones. Machines work without it; log entries go to
+/// standard error then. The strings in params are copied; the functions stay in use.
 ///
-/// RSL_E_IO when the log files cannot be opened: nothing is logged then, notifications are given.
+/// Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still delivered.
 ///
 /// # Safety
-/// `params` as the rules of this library say; its functions are callable from any thread until the process ends or they
-/// are replaced.
+/// `params` follows the pointer rules of this library; its functions are callable from any thread until the process ends or they are
+/// replaced.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status {
     guard!(status, [params = sized(params)] {
@@ -121,8 +121,8 @@ pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status 
 }
 
 /// With 1, every log entry of the levels Warning, Error and Alert also goes to the notify function, with its fields as the message,
-/// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 ends that. It holds for the
-/// process, and may be set at any time. Since ABI 1.12.
+/// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 turns this off. The setting applies to
+/// the whole process, and may be set at any time. Since ABI 1.12.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_notify_warnings(yes: i32) {
     guard!((), [] {
@@ -152,10 +152,10 @@ pub extern "C" fn rsl_shutdown() {
     });
 }
 
-/// Says who is asked before the library ends the process; NULL = nobody. The struct is copied.
+/// Sets the exit policy, which is asked before the library ends the process; NULL removes it. The struct is copied.
 ///
 /// # Safety
-/// `policy_or_null` as the rules of this library say; its function is callable from any thread until it is replaced.
+/// `policy_or_null` follows the pointer rules of this library; its function is callable from any thread until it is replaced.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_set_exit_policy(policy_or_null: *const rsl_exit_policy) -> rsl_status {
     guard!(status, [policy = sized_or_null(policy_or_null)] {
@@ -164,13 +164,14 @@ pub unsafe extern "C" fn rsl_set_exit_policy(policy_or_null: *const rsl_exit_pol
     })
 }
 
-/// After a failed assertion: 1 (the default) = exit code 1, 0 = abort, for the system's own dumps; on Windows the exception 1653.
+/// Sets how a failed assertion ends the process. With 1, the default, it exits with code 1. With 0, it aborts, so that the system can write
+/// a dump; on Windows it raises exception 1653.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_set_minidump_enabled(on: i32) {
     MINIDUMPS.store(on != 0, Ordering::Relaxed);
 }
 
-/// Machines that are initialised from now on listen on all addresses, and connect from any. Cannot be taken back.
+/// Machines that are initialised from now on listen on all addresses, and connect from any address. This cannot be undone.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_enable_listen_on_all_ips() {
     LISTEN_ON_ALL.store(true, Ordering::Relaxed);
@@ -184,7 +185,7 @@ pub extern "C" fn rsl_tick_count_us() -> u64 {
     u64::try_from((*uptime + at.elapsed()).as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The 64-bit checksum of messages, log records and checkpoints; 0 for NULL with a length.
+/// The 64-bit checksum of messages, log records and checkpoints; 0 if data is NULL and len is not 0.
 ///
 /// # Safety
 /// `data` is valid for `len` bytes.
@@ -233,7 +234,7 @@ pub unsafe extern "C" fn rsl_fatal(what: *const c_char) {
     fatal(text.as_deref().unwrap_or("rsl_fatal"));
 }
 
-/// Writes an entry of a binding to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are taken as Error.
+/// Lets a language binding write an entry to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are taken as Error.
 ///
 /// # Safety
 /// `title` is a string.
@@ -268,12 +269,12 @@ pub unsafe extern "C" fn rsl_resolve_node(node: *mut rsl_node) -> rsl_status {
     })
 }
 
-/// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of
-/// the two thumbprints (40 hexadecimal digits, or 64 of SHA-256), and shows the first of these certificates that is here
-/// with its private key. NULL, NULL turns TLS off, unless subjects are set.
+/// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of the two
+/// thumbprints (40 hexadecimal digits, or 64 of SHA-256), and presents the first of these certificates that is available locally with its
+/// private key. NULL, NULL turns TLS off, unless subjects are set.
 ///
-/// RSL_E_TLS: a thumbprint is malformed, or no usable certificate has one. Earlier settings stay in force; without any, every
-/// connection is refused and no machine starts until a call succeeds.
+/// RSL_E_TLS: a thumbprint is malformed, or no usable certificate matches a thumbprint. Earlier settings stay in force; if there are none,
+/// every connection is refused and no machine starts until a call succeeds.
 ///
 /// # Safety
 /// The strings are NULL or end with a NUL.
@@ -292,9 +293,9 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
     })
 }
 
-/// Also accepts peers by the subject of their certificate, if one of the listed certificates has issued it: thumbprints,
-/// separated by semicolons. A subject without such a list is refused. consider_whitelist: a thumbprint of
-/// rsl_tls_set_thumbprints alone is enough, too. Result as there.
+/// Also accepts peers by the subject of their certificate, if one of the listed certificates has issued it. Each parents argument lists
+/// thumbprints, separated by semicolons. A subject without such a list is refused. With consider_whitelist, a thumbprint of
+/// rsl_tls_set_thumbprints alone is enough, too. The results are those of rsl_tls_set_thumbprints.
 ///
 /// # Safety
 /// The strings are NULL or end with a NUL.
@@ -324,8 +325,8 @@ fn with_issuers<'a>(subject: Option<&'a str>, issuers: Option<&'a str>) -> Optio
     subject.filter(|subject| !subject.is_empty()).map(|subject| (subject, issuers.unwrap_or_default()))
 }
 
-/// Where certificates and private keys are: dir:/path or file:/path. Without this call the environment variable
-/// RSL_TLS_CERTS says it, else it is /etc/rsl/certs. RSL_E_TLS when TLS is on and nothing there fits.
+/// Sets where certificates and private keys are: dir:/path or file:/path. The default is the environment variable RSL_TLS_CERTS, or else
+/// /etc/rsl/certs. RSL_E_TLS when TLS is on and the source has no suitable certificate.
 ///
 /// # Safety
 /// `source` is a string.
@@ -338,7 +339,7 @@ pub unsafe extern "C" fn rsl_tls_set_certificate_source(source: *const c_char) -
 }
 
 /// Stricter checks of peers, off by default. member_names: the certificate of a member must name it, as the alternative name
-/// URI:rsl:member:ID, so that a stolen one speaks for no other member. end_refused: changed settings also end the open
+/// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. end_refused: changed settings also end the open
 /// connections whose peer they would refuse.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_tls_set_checks(member_names: i32, end_refused: i32) {
@@ -351,7 +352,7 @@ fn refused(error: TlsError) -> Fail {
     Fail::new(RSL_E_TLS, error.to_string())
 }
 
-/// 1 = connections are protected.
+/// Returns 1 if connections are protected by TLS.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_tls_is_enabled() -> i32 {
     i32::from(Tls::process().is_enabled())

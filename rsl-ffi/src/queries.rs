@@ -51,7 +51,7 @@ pub unsafe extern "C" fn rsl_machine_highest_passed_sequence(machine: *const rsl
     })
 }
 
-/// 1 = stable primary or stable secondary. Waits for nothing.
+/// Returns 1 if the machine is a stable primary or a stable secondary. Waits for nothing.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -62,7 +62,7 @@ pub unsafe extern "C" fn rsl_machine_is_stable(machine: *const rsl_machine) -> i
     })
 }
 
-/// 1 = a chosen decree waits for execution or is being executed. Waits for nothing.
+/// Returns 1 if a chosen decree waits for execution or is being executed. Waits for nothing.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -73,8 +73,8 @@ pub unsafe extern "C" fn rsl_machine_has_pending_execution(machine: *const rsl_m
     })
 }
 
-/// The node named in the newest accepted ballot, with its effective learn port: a hint. A node without id when it is
-/// unknown.
+/// The node named in the newest accepted ballot, with its effective learn port. This is only a hint. If the primary is unknown, the node
+/// has an empty id.
 ///
 /// # Safety
 /// `machine` is a handle; `out` can be written.
@@ -113,10 +113,10 @@ pub unsafe extern "C" fn rsl_machine_get_configuration(
     })
 }
 
-/// What a primary knows of its members: peers in the order of the configuration, then itself; nothing elsewhere. The caller
-/// sets struct_size of the first element; it is the distance of the elements. *count always gets the number of members.
+/// What a primary knows of its members: peers in the order of the configuration, then itself. Any other machine reports no members. The
+/// caller sets struct_size of the first element; it is the distance between the elements. *count always gets the number of members.
 ///
-/// RSL_E_BUFFER_TOO_SMALL when cap is below that; the array then has the first cap members.
+/// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count; the array then has the first cap members.
 ///
 /// # Safety
 /// `machine` is a handle; `array` is valid for `cap` elements of its size; `count` can be written.
@@ -134,7 +134,7 @@ pub unsafe extern "C" fn rsl_machine_replicas_health(
         count.set(members.len());
         if let Some(array) = array {
             for (index, member) in members.iter().take(cap).enumerate() {
-                // SAFETY: below `cap`.
+                // SAFETY: `index` is below `cap`, the length of the array.
                 unsafe { array.set_at(index, &convert::health(member)) };
             }
         }
@@ -147,10 +147,10 @@ pub unsafe extern "C" fn rsl_machine_replicas_health(
 
 /// What a primary knows of one member, itself included.
 ///
-/// RSL_E_NOT_FOUND when it is not primary, or does not know the member.
+/// Errors: RSL_E_NOT_FOUND when the machine is not primary, or does not know the member.
 ///
 /// # Safety
-/// `machine` is a handle; `member_id` is a string; `out` is valid for the size it names.
+/// `machine` is a handle; `member_id` is a string; `out` is valid for as many bytes as its `struct_size` says.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_replica_health(
     machine: *mut rsl_machine,
@@ -166,10 +166,10 @@ pub unsafe extern "C" fn rsl_machine_replica_health(
     })
 }
 
-/// The increments since the previous call.
+/// Fills in how much the machine's counters have grown since the previous call.
 ///
 /// # Safety
-/// `machine` is a handle; `out` is valid for the size it names.
+/// `machine` is a handle; `out` is valid for as many bytes as its `struct_size` says.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut rsl_stats) -> rsl_status {
     guard!(status, [machine = handle(machine), out = out_sized(out)] {
@@ -189,7 +189,7 @@ pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut 
 /// The state of the machine's consensus. Not part of the legacy API.
 ///
 /// # Safety
-/// `machine` is a handle; `out` is valid for the size it names.
+/// `machine` is a handle; `out` is valid for as many bytes as its `struct_size` says.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_engine_status(
     machine: *mut rsl_machine,
@@ -203,7 +203,7 @@ pub unsafe extern "C" fn rsl_machine_engine_status(
 
 /// The logs that a restart or a lagging member needs, oldest first. *count always gets their number. Not part of the legacy API.
 ///
-/// RSL_E_BUFFER_TOO_SMALL when cap is below that.
+/// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count.
 ///
 /// # Safety
 /// `machine` is a handle; `array` is valid for `cap` elements; `count` can be written.

@@ -14,10 +14,10 @@ use crate::queries::RSL_SET_ID_SIZE;
 /// Sets any setting of docs/SETTINGS.md by its name, such as "election_delay" to "3 s", for every later rsl_machine_initialize
 /// of this machine. It replaces the value in rsl_config, and an environment variable such as RSL_ELECTION_DELAY replaces both.
 ///
-/// RSL_E_CONFIG when no setting has the name, or the value does not suit it.
+/// Errors: RSL_E_CONFIG when no setting has the name, or the value does not suit it.
 ///
 /// # Safety
-/// Pointers as the rules of this library say.
+/// All pointers follow the rules of this library.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_set(
     machine: *mut rsl_machine,
@@ -65,13 +65,13 @@ pub unsafe extern "C" fn rsl_machine_use_fast_defaults(machine: *mut rsl_machine
     })
 }
 
-/// Makes everything durable that was executed, and returns the sequence number that is stored with it; 0 for an empty state. If it
-/// cannot, it calls rsl_machine_fail. Called before each load_state, after that of a copied state, and in place of try_save_state
-/// when a checkpoint is due. Nothing is executed meanwhile.
+/// Makes all executed requests durable, and returns the sequence number that is stored with them; 0 for an empty state. If it cannot, it
+/// calls rsl_machine_fail. Called before each load_state, after the load_state of a copied state, and in place of try_save_state when a
+/// checkpoint is due. Nothing is executed meanwhile.
 pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> u64>;
 
-/// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL takes that back. All
-/// members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
+/// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL returns to a state in memory.
+/// All members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
 /// transaction, which after_execute ends. Then:
 ///
 /// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
@@ -82,7 +82,7 @@ pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> 
 ///
 /// The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 ///
-/// RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
+/// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and runs.
@@ -97,15 +97,15 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
     })
 }
 
-/// As rsl_make_durable_fn. It also writes the id that is stored with the sequence number to set_id, which has RSL_SET_ID_SIZE bytes.
-/// They are zeroes at the call, and stay so if no id is stored. Since ABI 1.11.
+/// As rsl_make_durable_fn. It also fills set_id with the id that is stored with the sequence number. The RSL_SET_ID_SIZE bytes of set_id
+/// are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
 pub type rsl_make_durable_with_id_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, set_id: *mut u8) -> u64>;
 
-/// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a
-/// sequence number, in the same transaction. A start then fails when the state belongs to another set. The later of the two calls
-/// counts.
+/// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a sequence
+/// number, in the same transaction. A start then fails when the state belongs to another set. If both functions are called, the later call
+/// wins.
 ///
-/// RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
+/// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
 ///
 /// # Safety
 /// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and runs.
@@ -131,7 +131,7 @@ impl Store {
     /// Calls the function, and returns the position that it reports.
     ///
     /// # Safety
-    /// The machine starts or runs, and the application still listens.
+    /// The machine is starting or running, and the application still takes callbacks.
     pub(crate) unsafe fn make_durable(self) -> StoredPosition {
         let mut set = [0; RSL_SET_ID_SIZE];
         // SAFETY: the application promised that the function is callable with its context now; `set` has the size that it expects.

@@ -10,13 +10,14 @@ use crate::types::{
 /// A struct whose first four bytes are its size as the caller knows it.
 ///
 /// # Safety
-/// `repr(C)`, starts with `struct_size: u32`, valid with all bytes zero, no padding that is read, no destructor.
+/// The type is `repr(C)`, starts with `struct_size: u32`, and is valid with all bytes zero. It has no padding that is read, and no
+/// destructor.
 pub(crate) unsafe trait Sized32: Copy {
     /// The size that every version of the struct has at least.
     const LEAST: usize = 8;
 }
 
-// SAFETY: see the declarations; numbers, pointers and nullable functions only.
+// SAFETY: these structs contain only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_member_view {
     const LEAST: usize = size_of::<rsl_member_view>();
 }
@@ -48,7 +49,7 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
     if pointer.is_null() {
         return Err(Fail::argument("is NULL"));
     }
-    // SAFETY: not NULL; every such struct starts with its size.
+    // SAFETY: `pointer` is not NULL, and every `Sized32` struct starts with its size.
     let size = unsafe { pointer.cast::<u32>().read() } as usize;
     if size < T::LEAST || size > MOST {
         return Err(Fail::new(RSL_E_ABI, format!("struct_size is {size}")));
@@ -65,12 +66,12 @@ pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
     let size = size_at(pointer)?;
     let own = size_of::<T>();
     if size == own {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         return Ok(unsafe { pointer.read_unaligned() });
     }
-    // SAFETY: valid with all bytes zero, as the trait says.
+    // SAFETY: `Sized32` guarantees that `T` is valid with all bytes zero.
     let mut value: T = unsafe { std::mem::zeroed() };
-    // SAFETY: the source has `size` bytes as the caller promises, the target `own`; they do not overlap.
+    // SAFETY: the source has `size` bytes as the caller promises, and the target has `own` bytes; they do not overlap.
     unsafe {
         std::ptr::copy_nonoverlapping(pointer.cast::<u8>(), (&raw mut value).cast::<u8>(), size.min(own));
     }
@@ -92,11 +93,11 @@ pub(crate) unsafe fn sized_or_null<T: Sized32>(pointer: *const T) -> Result<Opti
     if pointer.is_null() {
         return Ok(None);
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     unsafe { sized(pointer) }.map(Some)
 }
 
-/// A struct to fill, as large as the caller knows it.
+/// Wraps an output struct, whose size is the caller's `struct_size`.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for reading and writing as many bytes as its first field says until the result is dropped.
@@ -116,7 +117,7 @@ impl<T: Sized32> OutSized<T> {
         self.size
     }
 
-    /// Writes what the caller has room for; `struct_size` stays.
+    /// Writes as much of `value` as fits into the caller's struct, and leaves `struct_size` unchanged.
     pub(crate) fn set(&self, value: &T) {
         // SAFETY: one element is valid as the caller of `out_sized` promised.
         unsafe { self.set_at(0, value) }
@@ -128,7 +129,7 @@ impl<T: Sized32> OutSized<T> {
     /// The array has more than `index` elements of the caller's size.
     pub(crate) unsafe fn set_at(&self, index: usize, value: &T) {
         let size = self.size.min(size_of::<T>());
-        // SAFETY: within the array as the caller promises; the source has at least `size` bytes.
+        // SAFETY: the element lies within the array, as the caller promises; the source has at least `size` bytes.
         unsafe {
             let target = self.pointer.cast::<u8>().add(index * self.size);
             std::ptr::copy_nonoverlapping((&raw const *value).cast::<u8>().add(4), target.add(4), size - 4);

@@ -62,7 +62,7 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let result = write();
     if !was_pending && is_pending() {
         let mut signal = 0;
-        // SAFETY: the set is filled in and holds the signal that waits, so that this returns at once.
+        // SAFETY: the signal set is initialized. It contains the pending signal, so `sigwait` returns at once.
         unsafe { libc::sigwait(&raw const pipe, &raw mut signal) };
     }
     // SAFETY: the mask is the one that the thread had.
@@ -70,7 +70,7 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     result
 }
 
-/// Whether SIGPIPE waits to be taken.
+/// Whether SIGPIPE is pending.
 #[cfg(unix)]
 fn is_pending() -> bool {
     let mut pending = std::mem::MaybeUninit::uninit();

@@ -29,7 +29,7 @@ pub struct rsl_writer {
 
 /// Longest file name in bytes [API-39].
 const MAX_PATH: usize = 65_534;
-/// Legacy reads a file without blocks in windows of this size, which begin at its multiples in the file.
+/// Legacy reads a file without blocks in windows of this size, each of which starts at a multiple of that size.
 const WINDOW: u64 = 4 << 20;
 /// How many pieces of the state stay valid for returned pointers. The legacy library keeps one block, or four windows
 /// and a buffer for a read that spans two windows.
@@ -43,7 +43,7 @@ enum Source<'a> {
     File(Box<CheckpointReader>, PathBuf),
 }
 
-/// What is behind `rsl_reader`.
+/// The data that an `rsl_reader` handle points to.
 pub(crate) struct Reader<'a> {
     source: Source<'a>,
     path: CString,
@@ -55,7 +55,7 @@ pub(crate) struct Reader<'a> {
     /// The pieces that `rsl_reader_data_pointer` has returned pointers into, the newest last. The application may write
     /// to them [API-33].
     pieces: VecDeque<Vec<u8>>,
-    /// The offsets of the newest piece, while further pointers go into it.
+    /// The range of the state that the newest piece holds, as long as further reads may use that piece.
     held: Option<Range<u64>>,
 }
 
@@ -89,8 +89,8 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// Whether a read of `want` bytes fails because the state ends. Without blocks, reading nothing always works, and a caller
-    /// that takes no count gets all or nothing [API-34].
+    /// Whether a read of `want` bytes fails because the state ends. In a file without blocks, a read of zero bytes always works, and a
+    /// caller that does not ask for the byte count gets all or nothing [API-34].
     fn ends_before(&self, want: u64, takes_count: bool) -> bool {
         let needed = match self.block_len {
             Some(_) => 1,
@@ -214,7 +214,7 @@ pub unsafe extern "C" fn rsl_reader_open(path: *const c_char, out: *mut *mut rsl
     })
 }
 
-/// Releases a reader that rsl_reader_open made; never one from load_state. NULL is allowed.
+/// Releases a reader that rsl_reader_open made. Never pass a reader from load_state. NULL is allowed.
 ///
 /// # Safety
 /// `reader` is NULL or such a reader that nobody uses any more.
@@ -228,17 +228,17 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
                 return Err(Fail::new(RSL_E_STATE, "the reader of load_state belongs to the library"));
             }
             dead(reader);
-            // SAFETY: made by `Box::into_raw` in `rsl_reader_open`, and released once, as the caller promises.
+            // SAFETY: the handle was made by `Box::into_raw` in `rsl_reader_open`, and is released once, as the caller promises.
             drop(unsafe { Box::from_raw(reader.cast::<Reader<'_>>()) });
         }
         Ok(())
     });
 }
 
-/// Points *data at the next *got <= want bytes of state, in memory that the caller may change. Less than want comes where
-/// a block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks:
-/// pieces of about 4 MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0
-/// and *data untouched. got may be NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
+/// Points *data at the next *got <= want bytes of state, in memory that the caller may change. It returns fewer than want bytes where a
+/// block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks: pieces of about 4
+/// MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0 and *data untouched. got may be
+/// NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
 ///
 /// # Safety
 /// `reader` is a handle; `data` can be written, `got_or_null` too unless it is NULL.
@@ -304,7 +304,7 @@ pub unsafe extern "C" fn rsl_reader_read(
     })
 }
 
-/// Moves on by count bytes and verifies the blocks passed; past the end it stops there with ERROR_HANDLE_EOF.
+/// Skips count bytes, and verifies the blocks that it passes. If count reaches past the end, it stops at the end with ERROR_HANDLE_EOF.
 ///
 /// # Safety
 /// `reader` is a handle.
@@ -313,7 +313,7 @@ pub unsafe extern "C" fn rsl_reader_skip(reader: *mut rsl_reader, count: u64) ->
     stream!([reader = handle_mut(reader.cast::<Reader<'_>>())] { reader.skip(count) })
 }
 
-/// Moves to an offset of the state, 0 to its size; past that it moves to the end with ERROR_HANDLE_EOF.
+/// Moves to an offset between 0 and the size of the state. For a larger offset, it moves to the end and returns ERROR_HANDLE_EOF.
 ///
 /// # Safety
 /// `reader` is a handle.
@@ -331,7 +331,7 @@ pub unsafe extern "C" fn rsl_reader_tell(reader: *const rsl_reader) -> u64 {
     guard!(0, [reader = handle(reader.cast::<Reader<'_>>())] { Ok(reader.position) })
 }
 
-/// Bytes of state.
+/// The size of the state in bytes.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.
@@ -355,7 +355,7 @@ pub unsafe extern "C" fn rsl_reader_sequence(reader: *const rsl_reader) -> u64 {
     })
 }
 
-/// The path of the file, as long as the reader lives.
+/// The path of the file. The pointer is valid as long as the reader lives.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.
@@ -371,7 +371,7 @@ enum Sink<'a> {
     File(Box<CheckpointRewrite>),
 }
 
-/// What is behind `rsl_writer`.
+/// The data that an `rsl_writer` handle points to.
 pub(crate) struct Writer<'a> {
     sink: Sink<'a>,
     closed: bool,
@@ -407,8 +407,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open: one made by
-/// rsl_reader_open. The file is no checkpoint before rsl_writer_finish. Release it with rsl_writer_free.
+/// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open. `like` must come from
+/// rsl_reader_open. The file becomes a checkpoint only with rsl_writer_finish. Release it with rsl_writer_free.
 ///
 /// ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
 ///
@@ -455,7 +455,8 @@ pub unsafe extern "C" fn rsl_writer_write(
     ] { writer.write(data) })
 }
 
-/// Nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if any.
+/// Declares that nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if
+/// any.
 ///
 /// # Safety
 /// `writer` is a handle.
@@ -500,8 +501,8 @@ pub unsafe extern "C" fn rsl_writer_finish(writer: *mut rsl_writer, path: *const
     })
 }
 
-/// Releases a writer of rsl_writer_create_like; never one from try_save_state. Without rsl_writer_finish its file is
-/// deleted. NULL is allowed.
+/// Releases a writer of rsl_writer_create_like. Never pass a writer from try_save_state. Without rsl_writer_finish its file is deleted.
+/// NULL is allowed.
 ///
 /// # Safety
 /// `writer` is NULL or such a writer that nobody uses any more.
@@ -515,7 +516,7 @@ pub unsafe extern "C" fn rsl_writer_free(writer: *mut rsl_writer) {
                 return Err(Fail::new(RSL_E_STATE, "the writer of try_save_state belongs to the library"));
             }
             dead(writer);
-            // SAFETY: made by `Box::into_raw` in `rsl_writer_create_like`, and released once, as the caller promises.
+            // SAFETY: the handle was made by `Box::into_raw` in `rsl_writer_create_like`, and is released once, as the caller promises.
             drop(unsafe { Box::from_raw(writer.cast::<Writer<'_>>()) });
         }
         Ok(())

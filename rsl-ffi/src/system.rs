@@ -47,10 +47,10 @@ pub(crate) fn keep_descriptors_from_children() {
 #[cfg(windows)]
 pub(crate) const fn keep_descriptors_from_children() {}
 
-/// Threads of the standard library have this stack.
+/// The stack size of the standard library's threads.
 const LEAST_STACK: usize = 2 << 20;
 
-/// The stack for threads that run callbacks: what the other threads of the process get, as in legacy [API-51].
+/// The stack size for threads that run callbacks. As in the legacy library, it is the default of the process [API-51].
 pub(crate) fn stack_size() -> usize {
     default_stack_size().max(LEAST_STACK)
 }
@@ -76,7 +76,7 @@ fn default_stack_size() -> usize {
     const PE_HEADER: usize = 0x3c;
     /// Where a PE header for 64 bits has SizeOfStackReserve.
     const STACK_RESERVE: usize = 0x60;
-    // SAFETY: the handle of the program is the address of its headers, which stay mapped; a process has one word size.
+    // SAFETY: the handle of the program is the address of its headers, which stay mapped; the program is 64-bit, like this library.
     unsafe {
         let image =
             windows_sys::Win32::System::LibraryLoader::GetModuleHandleW(std::ptr::null()).cast::<u8>();
@@ -97,14 +97,14 @@ pub(crate) fn uptime() -> std::time::Duration {
 /// The time since the system has started.
 #[cfg(windows)]
 pub(crate) fn uptime() -> std::time::Duration {
-    // SAFETY: the function has no conditions.
+    // SAFETY: the function has no preconditions.
     std::time::Duration::from_millis(unsafe {
         windows_sys::Win32::System::SystemInformation::GetTickCount64()
     })
 }
 
-/// Ends the process as ExitProcess does: without the program's exit handlers and static destructors, which would run beside its
-/// threads. What it has written to C streams is not lost.
+/// Ends the process as ExitProcess does: without the program's exit handlers and static destructors, which would run while its threads
+/// still run. What the program has written to C streams is not lost.
 #[cfg(unix)]
 pub(crate) fn exit_process(code: i32) -> ! {
     /// The longest wait for the flush. A thread that waits for input holds the lock of its stream for ever. Standard
@@ -119,7 +119,7 @@ pub(crate) fn exit_process(code: i32) -> ! {
     if std::thread::Builder::new().name("rsl exit".to_owned()).spawn(flush).is_ok() {
         let _ = flushed.recv_timeout(FLUSHING);
     }
-    // SAFETY: the function has no conditions.
+    // SAFETY: the function has no preconditions.
     unsafe { libc::_exit(code) }
 }
 

@@ -9,7 +9,7 @@ use crate::machine::rsl_machine;
 pub const RSL_MEMBER_ID_SIZE: usize = 64;
 /// Bytes of a host name, with its NUL.
 pub const RSL_HOST_NAME_SIZE: usize = 256;
-/// Most bytes of the cookie of a member set.
+/// The maximum size of a member set's cookie, in bytes.
 pub const RSL_MAX_MEMBER_SET_COOKIE: u32 = 8192;
 
 /// A member: 336 bytes, the layout of the legacy RSLNode. Never grows.
@@ -28,7 +28,7 @@ pub struct rsl_node {
     pub learn_port: u16,
     /// Not used, but kept in files up to protocol version 3.
     pub app_port: u16,
-    /// 0.
+    /// Padding; always 0.
     pub pad0: u16,
     /// Not used.
     pub priority: u32,
@@ -44,13 +44,13 @@ pub struct rsl_member_view {
     pub cookie_len: u32,
     /// The members; NULL when there are none.
     pub nodes: *const rsl_node,
-    /// How many.
+    /// The number of members.
     pub node_count: usize,
     /// Opaque bytes that travel with the set; NULL when there are none.
     pub cookie: *const c_void,
 }
 
-/// Stand for election although passed decrees wait for execution.
+/// Start an election even while committed decrees are waiting for execution.
 pub const RSL_CFG_PROMOTE_WHILE_CATCHING_UP: u32 = 0x1;
 /// Keep the data in a sub-directory of working_dir named like the member id.
 pub const RSL_CFG_MEMBER_ID_IN_WORKING_DIR: u32 = 0x2;
@@ -60,10 +60,10 @@ pub const RSL_CFG_CANCEL_DISK_IO: u32 = 0x4;
 pub const RSL_CFG_GLOBAL_ACCEPT_FLAG: u32 = 0x8;
 /// Do not let members of a proposed set bootstrap this replica by message.
 pub const RSL_CFG_NO_REMOTE_BOOTSTRAP: u32 = 0x10;
-/// After a copied checkpoint, or when it gave up being primary, the machine restarts in place instead of ending for a restart
-/// of the process: requests are aborted, notify_status(0) if it was primary, no shut_down, then load_state. Since ABI 1.1.
+/// After it has copied a checkpoint or stepped down, the machine restarts in place instead of ending for a restart of the process. It
+/// aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI 1.1.
 pub const RSL_CFG_RELOAD_IN_PLACE: u32 = 0x20;
-/// Every message is answered; accept_message is not called, which saves two changes of threads per vote. Since ABI 1.1.
+/// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since ABI 1.1.
 pub const RSL_CFG_ACCEPT_ALL_MESSAGES: u32 = 0x40;
 
 /// The log is written over zeroes, which is quicker to sync. Only for sets without legacy members, which fail on the
@@ -77,11 +77,12 @@ pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 /// As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
 /// back: legacy members and earlier releases then cannot participate or read the log. Since ABI 1.7.
 pub const RSL_CFG_PIPELINING: u32 = 0x200;
-/// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. For hundreds of
-/// machines. Order and exclusion stay, and a callback that blocks delays no other machine. Thread-local state does not work.
+/// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. This is for processes
+/// with hundreds of machines. Callbacks keep their order and mutual exclusion, and a callback that blocks delays no other machine.
+/// Thread-local state does not work.
 pub const RSL_CFG_SHARED_CALLBACKS: u32 = 0x400;
 
-/// All of them.
+/// All configuration flags.
 pub(crate) const RSL_CFG_ALL: u32 = 0x7ff;
 
 /// The configuration. Ranges and defaults are those of the legacy RSLConfigParam; `rsl_config_defaults` fills them in.
@@ -92,7 +93,7 @@ pub struct rsl_config {
     pub struct_size: u32,
     /// RSL_CFG_*.
     pub flags: u32,
-    /// After another member's ballot was accepted, no own election for this long. Seconds, 1..3600.
+    /// After accepting another member's ballot, the machine starts no election for this long. Seconds, 1..3600.
     pub new_leader_grace_period_sec: i64,
     /// Longest pause between the decrees of an idle primary. Seconds, 1..3600.
     pub heart_beat_interval_sec: i64,
@@ -102,9 +103,9 @@ pub struct rsl_config {
     pub max_election_randomize_sec: i64,
     /// Period of the status queries while initializing. Seconds, 1..3600.
     pub initialize_retry_interval_sec: i64,
-    /// Resending a Prepare to disconnected peers. Seconds, 1..3600.
+    /// Interval for resending a Prepare to disconnected peers. Seconds, 1..3600.
     pub prepare_retry_interval_sec: i64,
-    /// Resending a vote to disconnected peers. Seconds, 1..3600.
+    /// Interval for resending a vote to disconnected peers. Seconds, 1..3600.
     pub vote_retry_interval_sec: i64,
     /// A vote without majority for this long makes the primary step down. Seconds, 1..3600.
     pub vote_max_outstanding_interval_sec: i64,
@@ -112,17 +113,17 @@ pub struct rsl_config {
     pub cp_query_retry_interval_sec: i64,
     /// Time between checkpoints; 0 = by log size only. Seconds.
     pub max_checkpoint_interval_sec: i64,
-    /// Repetition of Join messages to a new configuration. Seconds, 1..3600.
+    /// Interval for resending Join messages to a new configuration. Seconds, 1..3600.
     pub join_messages_interval_sec: i64,
     /// Log length at which a new log file and a checkpoint are due. MiB, 1..102400.
     pub max_log_len_mb: i64,
     /// A packet must be written within this time. Seconds, 1..3600.
     pub send_timeout_sec: u32,
-    /// Resending a vote to connected peers. Seconds, 1..3600.
+    /// Interval for resending a vote to connected peers. Seconds, 1..3600.
     pub receive_timeout_sec: u32,
     /// Votes cached while learning. MiB, 1..1024.
     pub max_cache_length_mb: u32,
-    /// Checked, otherwise unused. 1..2^31-1.
+    /// The range is checked, but the value is otherwise unused. 1..2^31-1.
     pub max_votes_in_log: u32,
     /// Packets waiting for one peer before broadcasts skip it. 1..2^31-1.
     pub max_outstanding_per_replica: u32,
@@ -150,24 +151,25 @@ pub struct rsl_config {
     pub max_message_alert_size_mb: u32,
     /// The working directory; its parent has to exist.
     pub working_dir: *const c_char,
-    /// MiB of requests that may wait, and of reads; 0 = 1024, or a quarter of ulimit -v if less. Not a legacy parameter.
+    /// How many MiB of requests may wait; reads have the same limit. 0 means 1024, or a quarter of ulimit -v if that is less. Not a legacy
+    /// parameter.
     pub request_queue_limit_mb: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad0: u32,
-    /// A checkpoint is saved or copied no faster, so that the disk is left to the log; 0 = no limit. MiB per second. Not a
-    /// legacy parameter. Since ABI 1.2.
+    /// The highest rate at which a checkpoint is saved or copied, which leaves disk bandwidth for the log; 0 = no limit. MiB per second.
+    /// Not a legacy parameter. Since ABI 1.2.
     pub checkpoint_rate_mb: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad1: u32,
     /// A primary steps down when no majority has answered anything for this long, or its log has hung for as long; 0 = the
     /// election delay. At most vote_max_outstanding_interval_sec. Seconds. Not a legacy parameter. Since ABI 1.3.
     pub majority_timeout_sec: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad2: u32,
-    /// The machine ends, by the fatal path, when a write to its log takes longer; 0 = never. Seconds. Not a legacy parameter.
+    /// The machine ends with a fatal error when a write to its log takes longer than this; 0 = never. Seconds. Not a legacy parameter.
     /// Since ABI 1.6.
     pub disk_hang_limit_sec: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad3: u32,
 }
 
@@ -183,7 +185,7 @@ pub struct rsl_health {
     pub connected: u8,
     /// 1 = the address is not known.
     pub needs_resolve: u8,
-    /// 0.
+    /// Padding; always 0.
     pub pad0: u8,
     /// The member.
     pub member_id: [c_char; RSL_MEMBER_ID_SIZE],
@@ -193,7 +195,7 @@ pub struct rsl_health {
     pub consecutive_failures: u32,
     /// When it was marked failed. Microseconds since 1970, UTC; 0 = never.
     pub failed_at_us: i64,
-    /// When the last send completed, well or not.
+    /// When the last send completed or failed.
     pub last_request_sent_at_us: i64,
     /// When its last vote answer arrived.
     pub last_request_voted_at_us: i64,
@@ -209,7 +211,7 @@ pub struct rsl_health {
 pub struct rsl_stats {
     /// sizeof(rsl_stats).
     pub struct_size: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad0: u32,
     /// Length of the period.
     pub capture_time_us: u64,
@@ -217,17 +219,17 @@ pub struct rsl_stats {
     pub decrees_executed: u64,
     /// Votes read back, and files served on the learn port.
     pub log_reads: u64,
-    /// Their bytes.
+    /// The total bytes of the log reads.
     pub log_read_bytes: u64,
-    /// Their time.
+    /// The total time of the log reads.
     pub log_read_us: u64,
     /// Votes appended to the log.
     pub log_writes: u64,
-    /// Their bytes, rounded up to pages.
+    /// The total bytes of the log writes, rounded up to pages.
     pub log_write_bytes: u64,
-    /// Their time.
+    /// The total time of the log writes.
     pub log_write_us: u64,
-    /// From proposing votes to their majority, altogether.
+    /// The total time from proposing each vote until a majority has accepted it.
     pub voting_time_us: u64,
     /// The longest read.
     pub log_read_max_us: u32,
@@ -235,7 +237,7 @@ pub struct rsl_stats {
     pub log_write_max_us: u32,
     /// The longest time to a majority.
     pub voting_time_max_us: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad1: u32,
 }
 
@@ -247,7 +249,7 @@ pub struct rsl_engine_status {
     pub struct_size: u32,
     /// 0 inactive, 1 primary, 2 secondary, 3 preparing, 4 initializing.
     pub role: i32,
-    /// The protocol version it speaks now.
+    /// The protocol version that the machine speaks now.
     pub version: i32,
     /// 1 while a checkpoint is being saved.
     pub is_saving: i32,
@@ -261,7 +263,7 @@ pub struct rsl_engine_status {
     pub accepted_configuration: u32,
     /// Decree of the newest accepted vote.
     pub accepted_decree: u64,
-    /// Number of its ballot.
+    /// Number of the ballot of the newest accepted vote.
     pub accepted_ballot: u32,
     /// Number of the highest ballot promised.
     pub promised_ballot: u32,
@@ -273,7 +275,7 @@ pub struct rsl_engine_status {
     pub current_primary: [c_char; RSL_MEMBER_ID_SIZE],
     /// Decree of the newest checkpoint; 0 = none.
     pub checkpointed_decree: u64,
-    /// Size of its file.
+    /// Size of the newest checkpoint's file.
     pub checkpoint_size: u64,
     /// A checkpoint is to be saved at this decree; 0 = none.
     pub save_checkpoint_at: u64,
@@ -281,7 +283,7 @@ pub struct rsl_engine_status {
     pub copy_checkpoint_at: u64,
 }
 
-/// A log file that is served.
+/// A log file that the machine serves to other members.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_log_file {
@@ -293,21 +295,21 @@ pub struct rsl_log_file {
     pub len: u64,
 }
 
-/// The body of a thread that the library wants.
+/// The body of a thread that the library asks the application to create.
 pub type rsl_thread_main = Option<unsafe extern "C" fn(arg: *mut c_void) -> u32>;
 
-/// Creates the threads that run callbacks; all others are native.
+/// Creates the threads that run callbacks; the library creates all other threads itself.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_spawn {
     /// sizeof(rsl_spawn).
     pub struct_size: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad0: u32,
-    /// Given back with every call.
+    /// Passed back to the application with every call.
     pub ctx: *mut c_void,
-    /// Has to run start(arg) exactly once, on another thread, and return 0. Priority: 0 normal, 3 highest. Any other
-    /// result means that it will never run, and fails the call that needed the thread.
+    /// Has to run start(arg) exactly once, on another thread, and return 0. Priority: 0 normal, 3 highest. Any other result means that
+    /// start will never run, and fails the call that needed the thread.
     pub spawn: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -340,10 +342,10 @@ pub struct rsl_log_record {
     pub text: *const c_char,
 }
 
-/// Gets every log entry, on the thread concerned. Must not call the library.
+/// Gets every log entry, on the thread that logs it. Must not call the library.
 pub type rsl_log_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, record: *const rsl_log_record)>;
 
-/// Gets what operators must see, on the thread concerned. Must not call the library; may end the process.
+/// Gets each notification for operators, on the thread that raises it. Must not call the library; may end the process.
 pub type rsl_notify_fn = Option<
     unsafe extern "C" fn(
         ctx: *mut c_void,
@@ -369,11 +371,11 @@ pub struct rsl_init_params {
     pub log_path: *const c_char,
     /// NULL = nobody is notified.
     pub notify: rsl_notify_fn,
-    /// Given back with every notification.
+    /// Passed back to the application with every notification.
     pub notify_ctx: *mut c_void,
-    /// Replaces log files; NULL = log files.
+    /// Receives the log entries in place of log files. If NULL, log files are used.
     pub log: rsl_log_fn,
-    /// Given back with every log entry.
+    /// Passed back to the application with every log entry.
     pub log_ctx: *mut c_void,
 }
 
@@ -382,19 +384,19 @@ pub const RSL_EXIT_REASON_SHUTDOWN: i32 = 1;
 /// A failed assertion or a panic: exit code 1. Cannot be suppressed.
 pub const RSL_EXIT_REASON_FATAL: i32 = 2;
 
-/// Asked before the library ends the process.
+/// The exit policy, which the library asks before it ends the process.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_exit_policy {
     /// sizeof(rsl_exit_policy).
     pub struct_size: u32,
-    /// 0.
+    /// Padding; always 0.
     pub pad0: u32,
-    /// Given back with every call.
+    /// Passed back to the application with every call.
     pub ctx: *mut c_void,
-    /// Non-zero = do not end the process. A machine that was unloaded stays stopped; one that has to be started again goes
-    /// on in place as with RSL_CFG_RELOAD_IN_PLACE, and is asked for before its shut_down. On a thread of the library, or
-    /// the one that unloads. `machine` is NULL for RSL_EXIT_REASON_FATAL and rsl_unload_all.
+    /// Return non-zero to keep the process alive. A machine that was unloaded then stays stopped. A machine that needs a restart restarts
+    /// in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, the call comes before shut_down. It runs on a thread of the library,
+    /// or on the thread that unloads. `machine` is NULL for RSL_EXIT_REASON_FATAL and rsl_unload_all.
     pub on_exit: Option<
         unsafe extern "C" fn(ctx: *mut c_void, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32,
     >,

@@ -1,4 +1,4 @@
-//! Vouching for a directory that is empty or has lost data [CABI-57].
+//! Lets an operator allow a member to vote although its directory is empty or has lost data [CABI-57].
 
 use std::ffi::c_char;
 use std::io::ErrorKind;
@@ -9,14 +9,14 @@ use rsl_core::storage::tools::vouch;
 use crate::codes::{RSL_E_IO, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
-/// Lets a replica vote that waits because its directory is empty or has lost something, as `rsl vouch` does. dir holds its logs: by
-/// default the sub-directory of working_dir that is named like the member id. The replica may be running. It learns what the members
-/// that answer have, and then votes.
+/// Allows a replica to vote although its directory is empty or has lost data, as `rsl vouch` does. dir holds its logs: by default the
+/// sub-directory of working_dir that is named like the member id. The replica may be running. It catches up from the members that answer,
+/// and then votes.
 ///
-/// That is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
+/// Vouching is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
 /// members must not return with their directories. So call it on an operator's command, never at every start.
 ///
-/// RSL_E_STATE when the directory does not wait, RSL_E_IO. Since ABI 1.12.
+/// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO. Since ABI 1.12.
 ///
 /// # Safety
 /// `dir` is a string.
@@ -24,7 +24,7 @@ use crate::guard::Fail;
 pub unsafe extern "C" fn rsl_vouch(dir: *const c_char) -> rsl_status {
     guard!(status, [dir = path(dir)] {
         vouch(&OsDisk, &dir).map_err(|error| {
-            // No error of the system has this kind.
+            // The operating system never reports `ErrorKind::Other`, so this kind means that `vouch` has refused.
             let code = if error.kind() == ErrorKind::Other { RSL_E_STATE } else { RSL_E_IO };
             Fail::new(code, format!("{}: {error}", dir.display()))
         })

@@ -1,4 +1,4 @@
-//! Which callbacks wait for the end of which machine, so that no two wait for each other.
+//! Tracks which callbacks wait for the end of which machine, so that two machines never wait for each other.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,8 @@ fn address(machine: &Machine) -> usize {
 }
 
 impl Waiting {
-    /// `None` if the end of the machine waits for a callback that this thread runs, directly or through other machines.
+    /// Registers that this thread waits for `machine` to end. Returns `None` if the end of the machine waits for a callback that this
+    /// thread runs, directly or through other machines.
     pub(crate) fn for_end_of(machine: &Machine) -> Option<Waiting> {
         let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
         let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();

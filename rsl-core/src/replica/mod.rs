@@ -1,6 +1,6 @@
 //! A running replica: one thread handles engine and network, others call the application.
 //!
-//! This module moves bytes, time and callbacks. Whatever decides belongs to the [node](crate::node), which the simulator runs too.
+//! This module moves bytes, time and callbacks. All decisions belong to the [node](crate::node), which the simulator runs too.
 //!
 //! # Threads
 //!
@@ -21,7 +21,7 @@
 //!
 //! # Folders
 //!
-//! Each uses only those above it; `cargo xtask tidy` checks that. The first line of a file names its job.
+//! Each folder uses only the folders above it; `cargo xtask tidy` checks that. The first line of a file names its job.
 //!
 //! | folder | job |
 //! |---|---|

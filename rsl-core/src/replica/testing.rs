@@ -74,12 +74,12 @@ impl Recorder {
         }
     }
 
-    /// It fails when it next loads its state or has executed a request.
+    /// Makes the recorder fail when it next loads its state or executes a request.
     pub(super) fn fail_soon(&self) {
         self.fails.store(true, Ordering::Relaxed);
     }
 
-    /// A test that has seen the event asks for the failure of a later one.
+    /// Reads the flag before recording the event, so that a test that reacts to this event makes only a later callback fail.
     fn note_and_fail_if_asked(&self, event: Event) {
         let fails = self.fails.load(Ordering::Relaxed);
         self.note(event);
@@ -214,7 +214,7 @@ impl TestDirectory {
     pub(super) fn new() -> TestDirectory {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        // No message may take the name for a format.
+        // The `%d` checks that no message uses the directory's name as a format string.
         let path = TempDir::with_prefix("rsl-replica%d-").unwrap();
         TestDirectory { path, number }
     }
@@ -222,7 +222,7 @@ impl TestDirectory {
     /// The address of the replica `index`. The middle bytes differ between test processes, and the last ones between
     /// tests and replicas.
     pub(super) fn ip(&self, index: u32) -> Ipv4Addr {
-        // The last byte has room for 63 tests. The next ones use the bytes of a process that is far from this one.
+        // The last byte has room for 63 tests. Further tests take their middle bytes from a distant process id.
         let [_, _, high, low] = (std::process::id() + self.number / 63 * 4099).to_be_bytes();
         let last = self.number % 63 * 4 + index + 1;
         Ipv4Addr::new(127, high, low, u8::try_from(last).unwrap())

@@ -24,7 +24,7 @@ mod unix {
     pub struct NotInherited(usize);
 
     impl NotInherited {
-        /// Notes a descriptor.
+        /// Marks a descriptor.
         pub fn new(open: &impl AsRawFd) -> NotInherited {
             let number = usize::try_from(open.as_raw_fd()).unwrap_or(usize::MAX);
             if let Some(bits) = NOT_INHERITED.get(number / 64) {
@@ -62,7 +62,7 @@ mod unix {
     /// prints would damage it.
     pub fn fill_standard_streams() {
         while let Some(stream) = placeholder().ok().filter(|file| file.as_raw_fd() <= 2) {
-            // It stays open for good.
+            // The descriptor is leaked on purpose, so that it stays open.
             let _ = stream.into_raw_fd();
         }
     }

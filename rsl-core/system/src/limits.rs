@@ -29,7 +29,7 @@ pub fn memory() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current).min()
 }
 
-/// How many bytes of memory this process may map: here the system does not tell.
+/// Always `None`, because this platform does not report a memory limit.
 #[cfg(not(unix))]
 pub const fn memory() -> Option<u64> {
     None
@@ -114,7 +114,7 @@ pub fn raise_open_files() {
     }
 }
 
-/// Raises the limit of open files where there is one.
+/// Does nothing, because this platform has no limit of open files.
 #[cfg(not(unix))]
 pub const fn raise_open_files() {}
 
@@ -130,7 +130,7 @@ pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     !RESERVE.fill(reserved()) || open_files().is_some_and(|limit| number + (limit / 4).min(256) >= limit)
 }
 
-/// Whether descriptors are scarce: here there is no limit.
+/// Always false, because this platform has no limit of open files.
 #[cfg(not(unix))]
 pub const fn is_scarce<T>(_socket: &T) -> bool {
     false
@@ -171,7 +171,7 @@ pub fn explain_thread(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {why}"))
 }
 
-/// The error of a thread that was not created.
+/// Returns the error unchanged: this system has no thread limit to name.
 #[cfg(not(unix))]
 pub fn explain_thread(error: io::Error) -> io::Error {
     error

@@ -18,12 +18,12 @@ fn member_id(id: &str) -> Result<MemberId, Fail> {
     id.trim().parse().map_err(|error| Fail::argument(format!("member {id:?}: {error}")))
 }
 
-/// Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
-/// the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.
-/// Since 1.14.
+/// Changes the members of the set, and completes when the change has finished. members is a list ID@HOST:PORT,..., as in the setting
+/// members. New members must have been started with the setting address, and vote only when they are up to date. Call it at any member. The
+/// set continues the change by itself after a fail-over. Since 1.14.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_set_members(
     replica: *const rsl_replica,
@@ -39,11 +39,11 @@ pub unsafe extern "C" fn rsl_replica_set_members(
     })
 }
 
-/// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it gets its
-/// vote then. Another call continues where one has ended.
+/// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it then becomes a
+/// voting member. A repeated call continues where the earlier call stopped.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_add_member(
     replica: *const rsl_replica,
@@ -63,10 +63,10 @@ pub unsafe extern "C" fn rsl_replica_add_member(
     })
 }
 
-/// Gives a member its vote, as soon as it is up to date.
+/// Makes a member a voting member, as soon as it is up to date.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_promote_member(
     replica: *const rsl_replica,
@@ -80,10 +80,10 @@ pub unsafe extern "C" fn rsl_replica_promote_member(
     })
 }
 
-/// Removes a member. A leader hands over first.
+/// Removes a member. If that member is the leader, it first hands over the leadership.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_remove_member(
     replica: *const rsl_replica,
@@ -97,11 +97,11 @@ pub unsafe extern "C" fn rsl_replica_remove_member(
     })
 }
 
-/// Ends an unfinished change of the members, and completes when the set has the members from before it. It fails if no change is
+/// Cancels an unfinished change of the members, and completes when the set has its previous members again. It fails if no change is
 /// unfinished. Since ABI 1.17.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_cancel_member_change(
     replica: *const rsl_replica,
@@ -117,7 +117,7 @@ pub unsafe extern "C" fn rsl_replica_cancel_member_change(
 /// that member; call it on the leader or on that member. It fails unless that member leads within ten seconds.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_transfer_leadership(
     replica: *const rsl_replica,
@@ -135,10 +135,10 @@ pub unsafe extern "C" fn rsl_replica_transfer_leadership(
     })
 }
 
-/// Takes a checkpoint, and completes with its file as the text. Only the leader can do this.
+/// Takes a checkpoint, and completes with the checkpoint's path as the text of the outcome. Only the leader can do this.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_checkpoint(
     replica: *const rsl_replica,
@@ -152,11 +152,11 @@ pub unsafe extern "C" fn rsl_replica_checkpoint(
     })
 }
 
-/// Writes a backup to a file. An earlier one there is replaced only when the new one is complete and durable. For a state in memory
-/// only the leader can do this.
+/// Writes a backup to a file. An earlier backup in that file is replaced only when the new one is complete and durable. For a state in
+/// memory only the leader can do this.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_backup(
     replica: *const rsl_replica,
@@ -170,11 +170,11 @@ pub unsafe extern "C" fn rsl_replica_backup(
 }
 
 /// Makes the directory of a member of a new set from a backup, and blocks meanwhile. The settings are those with which the member then
-/// starts. Every member is made from the same backup. With logs it sets cut to the first position that is left out, which has to be
-/// the same for all members.
+/// starts. Every member is made from the same backup. If restore names logs, the call sets cut to the first position that is left out,
+/// which has to be the same for all members.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_restore(
     restore: *const rsl_restore,
@@ -188,7 +188,7 @@ pub unsafe extern "C" fn rsl_replica_restore(
         token = text_or_null(restore.token),
         logs = text_or_null(restore.logs),
     ] {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let (named, cut) = unsafe { (named(settings, count)?, guard::out_or_null(cut_or_null)?) };
         let (directory, id, members) = named.for_restore().map_err(wrong_setting)?;
         let token = token.unwrap_or_default().trim();

@@ -1,4 +1,4 @@
-//! The application's table of callbacks as a state of `Replicated`.
+//! Adapts the application's table of callbacks, so that `Replicated` can use it as its state.
 
 use std::ffi::c_void;
 use std::io::{self, Read, Write};
@@ -22,7 +22,7 @@ pub(super) fn microseconds(time: SystemTime) -> u64 {
         .map_or(0, |since| since.as_micros().try_into().unwrap_or(u64::MAX))
 }
 
-/// `None` for `UINT64_MAX`, and beyond the times of the system.
+/// Converts microseconds since 1970. Returns `None` for `UINT64_MAX`, and for times that the system cannot represent.
 pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH
         .checked_add(Duration::from_micros(microseconds))
@@ -54,7 +54,7 @@ unsafe impl Sync for Table {}
 impl Drop for Table {
     fn drop(&mut self) {
         if let Some(release) = self.application.release {
-            // SAFETY: this is its one call, and no other callback follows.
+            // SAFETY: this is the only call of `release`, and no other callback follows.
             Inside::Log.call(|| unsafe { release(self.application.ctx) });
         }
         *self.released.0.lock() = true;
@@ -112,7 +112,7 @@ impl Table {
         let mut state = null_mut();
         let store = store.as_ref().map_or(null(), |store| store.as_ptr());
         let create = self.application.create.expect("it was checked");
-        // SAFETY: the context lives with the table, and the other pointers during the call.
+        // SAFETY: the context lives as long as the table, and the other pointers are valid during the call.
         let created = checked("create", || unsafe { create(self.application.ctx, store, &raw mut state) });
         let object =
             created.map(|()| Arc::new(Object { state: Opaque::new(state), table: Arc::clone(self) }));
@@ -129,18 +129,18 @@ struct Object {
 impl Drop for Object {
     fn drop(&mut self) {
         let destroy = self.table.application.destroy.expect("it was checked");
-        // SAFETY: `create` has made it, and nothing uses it any more.
+        // SAFETY: `create` has made the state, and nothing uses it any more.
         Inside::State.call(|| unsafe { destroy(self.state.get()) });
     }
 }
 
-/// A snapshot of the application. It may refer to its state.
+/// A snapshot of the application. It may refer to the state that it was taken from.
 struct Taken(Opaque, Arc<Object>);
 
 impl Taken {
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         let save = self.1.table.application.save_snapshot.expect("it was checked");
-        // SAFETY: `snapshot` has made it.
+        // SAFETY: the pointer comes from the application's `snapshot` callback.
         writing("save_snapshot", into, |into| unsafe { save(self.0.get(), into) })
     }
 }
@@ -148,12 +148,12 @@ impl Taken {
 impl Drop for Taken {
     fn drop(&mut self) {
         let destroy = self.1.table.application.destroy_snapshot.expect("it was checked");
-        // SAFETY: `snapshot` has made it, and nothing uses it any more.
+        // SAFETY: the pointer comes from the application's `snapshot` callback, and nothing uses it any more.
         Inside::State.call(|| unsafe { destroy(self.0.get()) });
     }
 }
 
-/// Rolls a transaction back unless it is forgotten, also when a test interrupts it with a panic.
+/// Rolls a transaction back when dropped, even if a test interrupts it with a panic. After a commit, `mem::forget` prevents the rollback.
 struct Transaction<'a>(&'a Foreign);
 
 impl Drop for Transaction<'_> {
@@ -183,7 +183,7 @@ impl Codec for Command {
         Ok(Command { bytes: SmallVec::from_slice(bytes), required_version: 0 })
     }
 
-    /// Only the language wrapper can tell whether the bytes can be read.
+    /// Checks nothing, because only the language wrapper can tell whether the bytes can be decoded.
     fn seal(&self, _: &[u8], _: bool) -> io::Result<&'static [u8]> {
         Ok(&[])
     }
@@ -231,7 +231,7 @@ impl Foreign {
     }
 }
 
-/// Lends the notes to a callback.
+/// Lends the notes, which a state on disk stores for the library, to a callback.
 fn with_notes<T>(notes: Notes, call: impl FnOnce(&[rsl_note]) -> T) -> T {
     let notes: Vec<_> = notes.into_iter().collect();
     let lend =
@@ -321,7 +321,7 @@ impl Replicable for Foreign {
     fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let state = self.state()?;
         let load = self.table.application.load.expect("it was checked");
-        // SAFETY: the load has the state to itself.
+        // SAFETY: `&mut self` gives the callback exclusive access to the state.
         reading("load", from, |from| unsafe { load(state, from) })
     }
 

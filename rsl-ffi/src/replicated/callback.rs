@@ -58,7 +58,7 @@ impl Inside {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opaque(*mut c_void);
 
-// SAFETY: the header says that callbacks run on any thread, and which ones run beside each other.
+// SAFETY: the header says that callbacks run on any thread, and which callbacks run concurrently.
 unsafe impl Send for Opaque {}
 // SAFETY: as above.
 unsafe impl Sync for Opaque {}
@@ -84,14 +84,14 @@ pub(super) fn checked(name: &str, callback: impl FnOnce() -> i32) -> io::Result<
     }
 }
 
-/// Notes why the callback fails that runs on this thread. Returns what that callback should return.
+/// Records why the callback that is running on this thread has failed. Returns the value that the callback should return.
 ///
 /// # Safety
 /// `why` is NULL or a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
     guard!(caught, [why = any_text_or_null(why)] {
-        // The thread may be ending.
+        // The thread-local is already destroyed if the thread is ending.
         let _ = FAILURE.try_with(|failure| failure.set(why.map(Into::into)));
         Ok(())
     });
@@ -113,7 +113,7 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
 /// Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_get_applying(applying: *mut rsl_applying) -> rsl_status {
     guard!(caught, [applying = out_sized(applying)] {
@@ -125,13 +125,13 @@ pub unsafe extern "C" fn rsl_get_applying(applying: *mut rsl_applying) -> rsl_st
     })
 }
 
-/// Takes the bytes that a callback writes. It is valid until that returns, for one thread at a time.
+/// Takes the bytes that a callback writes. It is valid until the callback returns, for one thread at a time.
 pub struct rsl_output {
     into: *mut dyn Write,
     failure: Option<io::Error>,
 }
 
-/// Has the bytes that a callback reads. It is valid until that returns, for one thread at a time.
+/// Supplies the bytes that a callback reads. It is valid until the callback returns, for one thread at a time.
 pub struct rsl_input {
     from: *mut dyn Read,
     failure: Option<io::Error>,
@@ -183,7 +183,7 @@ fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>
 /// Writes all of these bytes. After RSL_E_IO the callback should give up: it has failed in any case.
 ///
 /// # Safety
-/// `output` is NULL or that of a running callback, `bytes` valid for `len` bytes.
+/// `output` is NULL or was passed to a running callback; `bytes` is valid for `len` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_output_write(
     output: *mut rsl_output,
@@ -201,7 +201,7 @@ pub unsafe extern "C" fn rsl_output_write(
 /// case.
 ///
 /// # Safety
-/// `input` is NULL or that of a running callback, `buffer` valid for `cap` bytes, `count` for writing.
+/// `input` is NULL or was passed to a running callback; `buffer` is valid for `cap` bytes; `count` can be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_input_read(
     input: *mut rsl_input,

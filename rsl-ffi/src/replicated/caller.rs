@@ -27,7 +27,7 @@ pub(super) struct Caller(Arc<Thread>);
 
 struct Thread {
     runtime: Handle,
-    /// Takes the calls that can continue.
+    /// The queue of calls that are ready to be polled again.
     woken: mpsc::UnboundedSender<Runnable>,
     stopwatch: Arc<Stopwatch>,
     _alive: oneshot::Sender<()>,
@@ -79,7 +79,8 @@ impl Done {
             leader: lent(&id),
             leader_address: lent(&address),
         };
-        // SAFETY: the application has given both for this one call, and what the outcome refers to lives until it returns.
+        // SAFETY: the application has supplied the function and its context for this one call. The outcome's data lives until the function
+        // returns.
         Inside::Completion.call(|| unsafe { (self.0)(self.1.get(), &raw const outcome) });
     }
 }
@@ -149,7 +150,8 @@ impl Caller {
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
-            // The call holds the member, which its completion may stop.
+            // This block drops the call before its completion runs, because the call holds the member, and the completion may stop that
+            // member.
             let outcome = {
                 let mut call = pin!(call());
                 poll_fn(|context| {
@@ -171,7 +173,7 @@ impl Caller {
         runnable
     }
 
-    /// Runs a call on the thread.
+    /// Runs a call on the thread that completes calls.
     pub(super) fn spawn<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,

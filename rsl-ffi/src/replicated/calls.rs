@@ -16,7 +16,7 @@ use super::waits::{LAST_WAIT, Wait};
 use crate::codes::{RSL_E_STATE, RSL_FAST_READ_STALE, rsl_status};
 use crate::guard::{self, Fail};
 
-/// The time limit of a write that names none.
+/// The default time limit of a write.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl rsl_replica {
@@ -52,10 +52,10 @@ impl rsl_replica {
 /// Replicates a command, and completes with its answer when this member has applied it. Without flags it works at any member, waits
 /// through elections, and is applied once at most. With RSL_WRITE_ONCE or RSL_WRITE_KEY it is also repeated while its outcome is unknown.
 ///
-/// The library cannot tell whether the application can read the command. One that apply fails at ends every member.
+/// The library cannot tell whether the application can read the command. If apply fails for a command, every member ends.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_write(
     replica: *const rsl_replica,
@@ -64,7 +64,7 @@ pub unsafe extern "C" fn rsl_replica_write(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), write = sized(write)] {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let bytes = unsafe { guard::items(write.bytes, write.len) }.map_err(|fail| fail.about("bytes"))?;
         if write.flags & !(RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER | RSL_WRITE_KEY) != 0 {
             return Err(Fail::argument("flags: has an unknown one"));
@@ -82,7 +82,7 @@ pub unsafe extern "C" fn rsl_replica_write(
         let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
         let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
         if write.flags == RSL_WRITE_KEY {
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
             let key = unsafe { guard::items(write.key.bytes, write.key.len) }.map_err(|fail| fail.about("key"))?;
             let key = bindings::key(&member, key, Duration::from_millis(write.retention_ms));
             let call = move || async move {
@@ -110,11 +110,11 @@ pub unsafe extern "C" fn rsl_replica_write(
     })
 }
 
-/// Sets the most bytes that the commands of one rsl_replica_write_many may count, each with its length plus 64. A caller that encodes
-/// commands can stop as soon as they count more, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+/// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its length plus 64. A caller that
+/// encodes commands can stop as soon as they exceed the limit, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_get_write_limit(
     replica: *const rsl_replica,
@@ -126,12 +126,12 @@ pub unsafe extern "C" fn rsl_replica_get_write_limit(
     })
 }
 
-/// Replicates commands in this order at less cost, and completes with their answers. Only a leader takes them, and there is no time
-/// limit. They are no transaction: after RSL_OUTCOME_UNKNOWN any number of the first ones may be applied. required_version is the
-/// highest that one of them needs. Since ABI 1.16.
+/// Replicates commands in this order at less cost than separate writes, and completes with their answers. Only a leader takes them, and
+/// there is no time limit. They are not a transaction: after RSL_OUTCOME_UNKNOWN any prefix of the commands may be applied.
+/// required_version is the highest version that any of them needs. Since ABI 1.16.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_write_many(
     replica: *const rsl_replica,
@@ -145,11 +145,11 @@ pub unsafe extern "C" fn rsl_replica_write_many(
         let done = Done::new(done, ctx)?;
         let (member, caller) = replica.running(Inside::State)?;
         let copy = |command: &rsl_slice| {
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
             let bytes = unsafe { guard::items(command.bytes, command.len) }.map_err(|fail| fail.about("commands"))?;
             Ok(Command { bytes: bytes.into(), required_version })
         };
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let commands = unsafe { guard::items(commands, count) }.map_err(|fail| fail.about("commands"))?;
         let commands = match bindings::budget(&member).check(commands.iter().map(|command| command.len as u64)) {
             Ok(()) => Ok(commands.iter().map(copy).collect::<Result<Vec<_>, Fail>>()?),
@@ -166,7 +166,7 @@ pub(super) fn lend(
     ctx: Opaque,
     foreign: &Foreign,
 ) -> io::Result<()> {
-    // SAFETY: the application has given both for this call, and the state is locked for reading.
+    // SAFETY: the application has supplied the function and its context for this call, and the state is locked for reading.
     foreign.state().map(|state| Inside::State.call(|| unsafe { read(ctx.get(), state) }))
 }
 
@@ -174,7 +174,7 @@ pub(super) fn lend(
 /// completes, with the position from which a stream continues that state. Both callbacks get ctx, on the thread of the completions.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_read(
     replica: *const rsl_replica,
@@ -197,7 +197,7 @@ pub unsafe extern "C" fn rsl_replica_read(
 /// may fail at a healthy member. Since ABI 1.19.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_read_recent(
     replica: *const rsl_replica,
@@ -217,11 +217,11 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
     })
 }
 
-/// Calls read with whatever state this member has, before it returns. That may be of any age, or the empty state of a member with a new
-/// disk. It blocks while a batch is applied. No callback that has a state may call it.
+/// Calls read with whatever state this member has, before it returns. The state may be of any age, or the empty state of a member with a
+/// new disk. The call blocks while a batch is applied. No callback that has a state may call this function.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_read_local(
     replica: *const rsl_replica,
@@ -238,7 +238,7 @@ pub unsafe extern "C" fn rsl_replica_read_local(
 /// Completes when the set works and this member is up to date, or the replica has ended.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_ready(
     replica: *const rsl_replica,
@@ -252,7 +252,7 @@ pub unsafe extern "C" fn rsl_replica_ready(
 /// continue. A service should then stop it and exit with an error, so that it is started again.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_ended(
     replica: *const rsl_replica,

@@ -1,4 +1,4 @@
-//! The log of each replica. The span of a replica carries the number of its log.
+//! The diagnostic log of each replica. The tracing span of a replica carries the number of its log.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -36,7 +36,7 @@ pub(crate) fn wanted_level() -> LevelFilter {
     LOGS.read().values().map(|(level, _)| LevelFilter::from_level(*level)).max().unwrap_or(LevelFilter::OFF)
 }
 
-/// The log with this number. Without a number, the oldest one.
+/// Finds the log with this number, or the oldest log if `number` is `None`.
 pub(crate) fn find(number: Option<u32>) -> Option<Arc<Table>> {
     let logs = LOGS.read();
     match number {
@@ -50,7 +50,7 @@ impl Table {
         match self.application.log_level {
             RSL_ENTRY_DEBUG => Level::DEBUG,
             RSL_ENTRY_INFO => Level::INFO,
-            // Some alerts are warnings to `tracing`.
+            // Warnings stay enabled, because some alerts have the level `WARN` in `tracing`.
             _ => Level::WARN,
         }
     }
@@ -71,7 +71,7 @@ impl Table {
             return to_standard_error(&STANDARD_ERROR, of_process, title, fields);
         };
         let text = c_text(format!("{title} {fields}").trim_end());
-        // SAFETY: the context lives until `release`, which the end of this table calls.
+        // SAFETY: the context lives until `release`, which is called when this table is dropped.
         Inside::Log.call(|| unsafe { log(self.application.ctx, level, text.as_ptr()) });
     }
 }

@@ -1,4 +1,4 @@
-//! A replica: its start, its end, and what it is asked.
+//! The functions that start, stop and query a replica.
 
 use std::ffi::c_void;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ pub(super) type Slot = Arc<RwLock<Option<Running>>>;
 /// One member of a set.
 pub struct rsl_replica {
     pub(super) slot: Slot,
-    /// `None` for a member of a test set, which that set stops.
+    /// Signals the release of the application. `None` for a member of a test set, because the test set stops its members.
     pub(super) released: Option<Arc<Released>>,
 }
 
@@ -41,12 +41,12 @@ pub(super) fn failed(why: impl ToString) -> Fail {
 /// `settings` is NULL or has `count` entries, whose texts are NULL or strings.
 pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result<Named, Fail> {
     let pair = |setting: &rsl_setting| {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let (name, value) = unsafe { (guard::text(setting.name), guard::text(setting.value)) };
         let name = name.map_err(|fail| fail.about("the name of a setting"))?;
         Ok((name.to_owned(), value.map_err(|fail| wrong_setting(fail.about(name).text))?.to_owned()))
     };
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let settings = unsafe { guard::items(settings, count) }.map_err(|fail| fail.about("settings"))?;
     Named::new(settings.iter().map(pair).collect::<Result<_, Fail>>()?).map_err(wrong_setting)
 }
@@ -63,7 +63,7 @@ pub(super) fn check_process() -> Result<(), Fail> {
     Ok(())
 }
 
-/// Runs a start. If that fails, the application has been released when this returns.
+/// Calls `start`. If it fails, this function waits until the application has been released.
 pub(super) fn starting<T>(
     application: rsl_application,
     start: impl FnOnce(Arc<Table>, Arc<Released>) -> Result<T, Fail>,
@@ -113,7 +113,7 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
 /// RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_start(
     application: *const rsl_application,
@@ -124,7 +124,7 @@ pub unsafe extern "C" fn rsl_replica_start(
     guard!(caught, [application = sized(application)] {
         starting(application, |table, released| {
             Inside::State.at_most()?;
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
             let (named, replica) = unsafe { (named(settings, count)?, guard::out(replica)) };
             let replica = replica.map_err(|fail| fail.about("replica"))?;
             let slot = Arc::new(RwLock::new(Some(start(&named, &table)?)));
@@ -157,10 +157,9 @@ impl rsl_replica {
     }
 }
 
-/// Ends the replica in order: writes that are under way get their answers, and a leader hands over. Every later call gives
-/// RSL_E_STATE. It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it
-/// returns at once, and all of that follows. Any thread may call it at any time, and more than once. For a member of a test set it
-/// does nothing.
+/// Ends the replica gracefully: writes that are under way get their answers, and a leader hands over. Every later call gives RSL_E_STATE.
+/// It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it returns at once,
+/// and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set it does nothing.
 ///
 /// # Safety
 /// `replica` is NULL or a handle.
@@ -173,7 +172,7 @@ pub unsafe extern "C" fn rsl_replica_stop(replica: *const rsl_replica) -> rsl_st
     })
 }
 
-/// Stops the replica, and frees its handle. No other thread may use the handle any more, and no callback. NULL is ignored.
+/// Stops the replica, and frees its handle. No other thread and no callback may use the handle any more. NULL is ignored.
 ///
 /// # Safety
 /// `replica` is NULL or a handle.
@@ -188,10 +187,10 @@ pub unsafe extern "C" fn rsl_replica_free(replica: *mut rsl_replica) {
     });
 }
 
-/// Fills in what the replica does, without waiting.
+/// Fills in the replica's role and progress, without waiting.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_get_progress(
     replica: *const rsl_replica,
@@ -208,7 +207,7 @@ pub unsafe extern "C" fn rsl_replica_get_progress(
 /// Calls take for each member of the set, before it returns.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_get_members(
     replica: *const rsl_replica,
@@ -237,7 +236,7 @@ pub unsafe extern "C" fn rsl_replica_get_members(
 /// Calls take with the health of the replica, before it returns. It waits a second at most.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_get_health(
     replica: *const rsl_replica,

@@ -20,9 +20,10 @@ use super::types::*;
 use crate::codes::rsl_status;
 use crate::guard::{self, Fail};
 
-/// Members in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are their ids. Its
-/// functions block, for a minute at most in each step, and no callback may call them. A step that stops members
-/// waits for all other steps, so one that needs it to end first must use a handle of a member. RSL_E_FAILED means that the test has failed.
+/// A test set, whose members run in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are
+/// their ids. The set's functions block, for a minute at most in each step, and no callback may call them. A step that stops members waits
+/// for all other steps. So a call that can finish only after such a step must use the handle of a member. RSL_E_FAILED means that the test
+/// has failed.
 pub struct rsl_test_set {
     set: RwLock<TestSet<Foreign>>,
     /// What the handles of the members refer to.
@@ -31,7 +32,7 @@ pub struct rsl_test_set {
     released: Arc<Released>,
 }
 
-/// Fills the slots again when it is dropped, also after a failed step.
+/// A guard that puts the running members back into their slots when it is dropped, even after a failed step.
 struct Emptied<'a>(&'a rsl_test_set);
 
 impl Drop for Emptied<'_> {
@@ -78,7 +79,7 @@ impl rsl_test_set {
     }
 }
 
-/// Leaves the step of a test after a callback has failed.
+/// Unwinds out of the current test step if a callback has failed.
 fn or_fail<T>(result: io::Result<T>) -> T {
     result.unwrap_or_else(|error| resume_unwind(Box::new(error.to_string())))
 }
@@ -86,7 +87,7 @@ fn or_fail<T>(result: io::Result<T>) -> T {
 fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> String, Fail> {
     let view = view.ok_or_else(|| Fail::argument("view: is NULL"))?;
     Ok(move |foreign: &Foreign| {
-        // SAFETY: the application has given both for this call, and the state is locked for reading.
+        // SAFETY: the application has supplied the function and its context for this call, and the state is locked for reading.
         let text =
             foreign.state().and_then(|state| written("view", |into| unsafe { view(ctx, state, into) }));
         // Bytes that are not UTF-8 are escaped, so that different views cannot look alike.
@@ -98,7 +99,7 @@ fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> St
 /// the environment.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_start(
     application: *const rsl_application,
@@ -110,7 +111,7 @@ pub unsafe extern "C" fn rsl_test_set_start(
     guard!(caught, [application = sized(application)] {
         starting(application, |table, released| {
             Inside::Nothing.at_most()?;
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
             let (named, out) = unsafe { (named(settings, count)?, guard::out(set)) };
             let out = out.map_err(|fail| fail.about("set"))?;
             let adjust = named.for_test_set().map_err(wrong_setting)?;
@@ -156,11 +157,11 @@ pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
     });
 }
 
-/// Sets replica to a new handle of a member, which rsl_replica_free releases. It follows the member through restarts, and gives
-/// RSL_E_STATE while that is stopped. Callbacks may call this.
+/// Sets replica to a new handle of a member, which rsl_replica_free releases. The handle follows the member through restarts, and gives
+/// RSL_E_STATE while the member is stopped. Callbacks may call this.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_member(
     set: *const rsl_test_set,
@@ -174,10 +175,10 @@ pub unsafe extern "C" fn rsl_test_set_member(
     })
 }
 
-/// Waits until a member leads that is not cut off from the majority, and sets member.
+/// Waits for a leader that is not cut off from the majority, and writes its number to member.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_leader(set: *const rsl_test_set, member: *mut u32) -> rsl_status {
     guard!(caught, [set = borrow(set), member = out(member)] {
@@ -186,11 +187,11 @@ pub unsafe extern "C" fn rsl_test_set_leader(set: *const rsl_test_set, member: *
     })
 }
 
-/// Applies a command exactly once, through any election. It calls done with the answer before it returns RSL_OK. Of the write, only
-/// the bytes and the required version count.
+/// Applies a command exactly once, through any election. It calls done with the answer before it returns RSL_OK. Only the bytes and the
+/// required version of write are used.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_write(
     set: *const rsl_test_set,
@@ -246,7 +247,7 @@ pub unsafe extern "C" fn rsl_test_set_wipe(set: *const rsl_test_set, member: u32
 /// Separates these members from all others, in place of an earlier partition. Without members it ends the partition.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_partition(
     set: *const rsl_test_set,
@@ -260,11 +261,11 @@ pub unsafe extern "C" fn rsl_test_set_partition(
     })
 }
 
-/// Waits until the members are up to date that run and are not cut off, and fails unless view writes the same for all. It calls view
+/// Waits until all running members that are not cut off are up to date, and fails unless view writes the same text for each. It calls view
 /// on this thread.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_same_state(
     set: *const rsl_test_set,
@@ -277,11 +278,11 @@ pub unsafe extern "C" fn rsl_test_set_same_state(
     })
 }
 
-/// Checks each clause of the application's contract, and then runs the set through so many random faults. RSL_E_FAILED names the first
-/// broken clause. It needs three members, whose handles give RSL_E_STATE meanwhile. It calls draw and view on this thread.
+/// Checks each clause of the application's contract, and then runs the set through the given number of random faults. RSL_E_FAILED names
+/// the first broken clause. It needs three members, whose handles give RSL_E_STATE meanwhile. It calls draw and view on this thread.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_shake(
     set: *const rsl_test_set,
@@ -302,7 +303,7 @@ pub unsafe extern "C" fn rsl_test_set_shake(
 /// answers, digests and some checkpoints. It calls draw on this thread. Since ABI 1.15.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_record_history(
     set: *const rsl_test_set,
@@ -316,11 +317,11 @@ pub unsafe extern "C" fn rsl_test_set_record_history(
     })
 }
 
-/// Checks that this build, in this process, loads the checkpoints and replays the commands of such a file with the same digests.
-/// Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+/// Checks that this build, in this process, loads the checkpoints and replays the commands of a file from rsl_test_set_record_history with
+/// the same digests. Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_test_set_check_history(
     set: *const rsl_test_set,
@@ -335,7 +336,7 @@ fn drawer(draw: rsl_draw_fn, ctx: *mut c_void) -> Result<impl FnMut(u64) -> Comm
     let draw = draw.ok_or_else(|| Fail::argument("draw: is NULL"))?;
     Ok(move |random| {
         let mut required_version = 0;
-        // SAFETY: the application has given both for this call, and the pointers live during it.
+        // SAFETY: the application has supplied the function and its context for this call, and the pointers live during it.
         let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
         Command { bytes: or_fail(bytes).into(), required_version }
     })

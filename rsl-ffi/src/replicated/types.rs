@@ -22,7 +22,7 @@ pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
 pub const RSL_OUTCOME_BUSY: i32 = 3;
 /// The command is too large, its key or retention is invalid, or an operator has had it skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
-/// The command needs a version, or its key a release, that not all members have yet.
+/// Not all members have the service version that the command needs, or the library release that its key needs.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
@@ -32,36 +32,36 @@ pub const RSL_OUTCOME_UNKNOWN: i32 = 7;
 pub const RSL_OUTCOME_OUTDATED: i32 = 8;
 /// The request was applied before, and its answer cannot be repeated.
 pub const RSL_OUTCOME_ANSWER_LOST: i32 = 9;
-/// The set has forgotten the client. Its next request needs a higher number than that of the outcome.
+/// The set has forgotten the client. Its next request needs a higher number than the number in the outcome.
 pub const RSL_OUTCOME_FORGOTTEN: i32 = 10;
 /// The state could not be brought up to date in time.
 pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
-/// The member has the commands of a stream only from the position of the outcome on.
+/// The stream has fallen behind: the oldest command that the member still has is at the position in the outcome.
 pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
 /// The number or the key of this request was used for another command. Since ABI 1.15.
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
-/// The set has no room for another idempotency key until earlier ones end. Since ABI 1.16.
+/// The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
 pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
 /// rsl_cancel_wait has ended the wait. Since ABI 1.17.
 pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
-/// Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
+/// Flag of a write: the fields client and number identify the request, and the command is applied once however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;
 /// Flag of a write: only a leader takes it, and it has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
-/// Flag of a write, without any other: the command is applied once within the retention of its key. Since ABI 1.16.
+/// Flag of a write, not to be combined with other flags: the command is applied once within the retention of its key. Since ABI 1.16.
 pub const RSL_WRITE_KEY: u32 = 4;
 
-/// A second state may be made, loaded and destroyed to prove a checkpoint. Without snapshot, no command is applied meanwhile.
+/// A second state may be made, loaded and destroyed to verify a checkpoint. Without the snapshot callback, no command is applied meanwhile.
 pub const RSL_STATES_MAY_SHARE: u64 = 1;
-/// The same, and the states have nothing in common, so commands are always applied meanwhile.
+/// Like RSL_STATES_MAY_SHARE, but the states share no data, so commands are always applied while a checkpoint is verified.
 pub const RSL_STATES_SEPARATE: u64 = 2;
 
 /// Level of a log entry: details.
 pub const RSL_ENTRY_DEBUG: i32 = 1;
-/// Level of a log entry: the usual course.
+/// Level of a log entry: normal operation.
 pub const RSL_ENTRY_INFO: i32 = 2;
 /// Level of a log entry: a warning.
 pub const RSL_ENTRY_WARNING: i32 = 3;
@@ -99,13 +99,13 @@ impl From<rsl_position> for Position {
     }
 }
 
-/// A command that is applied, or was.
+/// A command that is being applied, or has been applied.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_command {
     /// Its bytes. In a stream, NULL means that the application got only the time.
     pub bytes: *const u8,
-    /// Their number.
+    /// The number of bytes.
     pub len: usize,
     /// Its place in the history.
     pub position: rsl_position,
@@ -117,9 +117,9 @@ pub struct rsl_command {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_slice {
-    /// The first one.
+    /// Points to the first byte.
     pub bytes: *const u8,
-    /// Their number.
+    /// The number of bytes.
     pub len: usize,
 }
 
@@ -141,7 +141,7 @@ pub struct rsl_applying {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_note {
-    /// It replaces an earlier note with this key.
+    /// The key. The note replaces an earlier note with the same key.
     pub key: u32,
     /// The value.
     pub bytes: *const u8,
@@ -149,7 +149,7 @@ pub struct rsl_note {
     pub len: usize,
 }
 
-/// A setting. Letter case, - and _ in its name do not count. docs/SETTINGS.md lists the names.
+/// A setting. Letter case, hyphens and underscores in its name are ignored. docs/SETTINGS.md lists the names.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_setting {
@@ -163,8 +163,8 @@ pub struct rsl_setting {
 /// needs begin, rollback, sync, note and snapshot. Every other callback may be NULL.
 ///
 /// A callback that returns a number returns 0, or the result of rsl_callback_failed. A failure of create, use_version, advance, alarm,
-/// apply, begin, commit, sync or note ends this member. Those that take a const state may run beside each other and beside reads;
-/// all others have the state to themselves.
+/// apply, begin, commit, sync or note ends this member. Callbacks that take a const state may run concurrently with each other and with
+/// reads; all others have the state to themselves.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_application {
@@ -174,26 +174,27 @@ pub struct rsl_application {
     pub version: u32,
     /// Passed to create, log and release.
     pub ctx: *mut c_void,
-    /// The last callback. It is called once for each start that got this struct, also for one that fails, unless it gives RSL_E_ABI.
+    /// The last callback. It is called once for each start that got this struct, even if the start fails, unless the start returns
+    /// RSL_E_ABI.
     pub release: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
     /// Takes a log entry, on any thread, and must return soon. It may not call a replica. If NULL, entries go to standard error.
     pub log: Option<unsafe extern "C" fn(ctx: *mut c_void, level: i32, text: *const c_char)>,
     /// The lowest RSL_ENTRY level that is logged. 0 means warnings.
     pub log_level: i32,
-    /// Makes an empty state in memory, which happens before each load; store is NULL then. Or opens the state on disk that is in the
-    /// directory store, which exists.
+    /// For a state in memory, store is NULL, and this creates an empty state, which happens before each load. For a state on disk, it opens
+    /// the state in the existing directory store.
     pub create:
         Option<unsafe extern "C" fn(ctx: *mut c_void, store: *const c_char, state: *mut *mut c_void) -> i32>,
     /// Frees a state, after all its snapshots. It may run on any thread.
     pub destroy: Option<unsafe extern "C" fn(state: *mut c_void)>,
-    /// Applies a command, and writes its answer. The state and the command alone must decide both. An invalid command needs an answer
-    /// that says so, because a failure ends every member.
+    /// Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. An invalid
+    /// command needs an answer that says so, because a failure ends every member.
     pub apply: Option<
         unsafe extern "C" fn(state: *mut c_void, command: *const rsl_command, answer: *mut rsl_output) -> i32,
     >,
     /// Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
     pub save: Option<unsafe extern "C" fn(state: *const c_void, into: *mut rsl_output) -> i32>,
-    /// Reads what was saved: into a state in memory that was just created, or in place of a state on disk, whose notes it leaves alone.
+    /// Reads a saved state. A state in memory has just been created. A state on disk is replaced, but its notes must stay unchanged.
     pub load: Option<unsafe extern "C" fn(state: *mut c_void, from: *mut rsl_input) -> i32>,
     /// Hands out the present state, to be written on another thread while commands are applied.
     pub snapshot: Option<unsafe extern "C" fn(state: *const c_void, snapshot: *mut *mut c_void) -> i32>,
@@ -201,30 +202,31 @@ pub struct rsl_application {
     pub save_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void, into: *mut rsl_output) -> i32>,
     /// Frees a snapshot, on any thread.
     pub destroy_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void)>,
-    /// Tells the version of the set: after a load, and before each batch of commands.
+    /// Receives the version of the set: after a load, and before each batch of commands.
     pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
-    /// Tells the time of the commands that follow, of which there may be none. A state in memory keeps time only if it has this.
+    /// Receives the time of the commands that follow, if any follow. A state in memory keeps time only if it has this callback.
     pub advance: Option<unsafe extern "C" fn(state: *mut c_void, time_us: u64) -> i32>,
-    /// Sets when advance should be called next at the latest, or leaves UINT64_MAX. It is asked after each batch.
+    /// Sets *time_us to the latest time for the next call of advance, or leaves it at UINT64_MAX. It is called after each batch.
     pub alarm: Option<unsafe extern "C" fn(state: *mut c_void, time_us: *mut u64) -> i32>,
-    /// Sets a hash of the state, which the members compare. A failure leaves this digest out.
+    /// Sets a hash of the state, which the members compare. If the callback fails, this digest is skipped.
     pub digest: Option<unsafe extern "C" fn(state: *const c_void, digest: *mut u64) -> i32>,
     /// Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
     pub begin: Option<unsafe extern "C" fn(state: *mut c_void) -> i32>,
-    /// Stores these notes in the transaction, and ends it. It need not be durable, but a crash keeps or loses it as a whole.
+    /// Stores these notes in the transaction, and ends it. The transaction need not be durable, but a crash keeps or loses it as a whole.
     pub commit: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
-    /// Gives up the transaction, after a failure in it or of commit.
+    /// Rolls the transaction back, after commit or another callback in the transaction has failed.
     pub rollback: Option<unsafe extern "C" fn(state: *mut c_void)>,
     /// Stores these notes, of which there may be none, and makes everything durable.
     pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
     /// Writes the note with this key, or nothing if there is none. No note is empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
-    /// An RSL_STATES code. With 0, checkpoints of a state in memory get no proof. Since ABI 1.15.
+    /// An RSL_STATES code. With 0, checkpoints of a state in memory are not verified by loading them. Since ABI 1.15.
     pub states: u64,
-    /// For the state helpers of the C++ and .NET layers: which of their ways to compute a digest this is. Otherwise 0. Since ABI 1.18.
+    /// For the state helpers of the C++ and .NET layers: identifies the method by which they compute the digest. Otherwise 0.
+    /// Since ABI 1.18.
     pub digest_scheme: u32,
-    /// Not 0 if equal commands may have their bytes in another order, as those with a hash set do. The check that a repeat has the
-    /// same command then ignores that order. Commands in JSON do not need it. Since ABI 1.18.
+    /// Not 0 if equal commands may have their bytes in another order, as commands that contain a hash set do. The check that a repeat has
+    /// the same command then ignores that order. Commands in JSON do not need it. Since ABI 1.18.
     pub has_unordered_commands: u32,
 }
 
@@ -238,13 +240,13 @@ pub struct rsl_write {
     pub flags: u32,
     /// The bytes of the command.
     pub bytes: *const u8,
-    /// Their number.
+    /// The number of bytes.
     pub len: usize,
     /// With RSL_WRITE_ONCE: the client, which has one request at a time.
     pub client: u64,
     /// With RSL_WRITE_ONCE: higher for each new request of the client.
     pub number: u64,
-    /// How long it waits for a leader and its answer. 0 means 30 s.
+    /// How long the write waits for a leader and for the answer. 0 means 30 s.
     pub timeout_ms: u32,
     /// The version of the set that the command needs.
     pub required_version: u32,
@@ -254,7 +256,7 @@ pub struct rsl_write {
     pub retention_ms: u64,
 }
 
-/// How a call has ended. No text is NULL.
+/// How a call has ended. None of the strings is ever NULL.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_outcome {
@@ -262,7 +264,7 @@ pub struct rsl_outcome {
     pub code: i32,
     /// 1 if the call has failed and certainly had no effect, so that a repeat is harmless.
     pub is_not_executed: i32,
-    /// Why it has failed. For a checkpoint, its file.
+    /// Why the call has failed. After a successful checkpoint, the path of its file.
     pub text: *const c_char,
     /// The answer to a write.
     pub answer: *const u8,
@@ -270,27 +272,28 @@ pub struct rsl_outcome {
     pub answer_len: usize,
     /// The commands of a stream.
     pub commands: *const rsl_command,
-    /// Their number.
+    /// The number of commands.
     pub command_count: usize,
-    /// Of a read or a stream: the position from which a stream continues.
+    /// After a read or a stream: the position from which a stream continues.
     pub position: rsl_position,
-    /// With RSL_OUTCOME_FORGOTTEN: the number to exceed.
+    /// With RSL_OUTCOME_FORGOTTEN: the number that the client's next request must exceed.
     pub number: u64,
     /// After a failed write or a change of the leader: the member that leads, or an empty text.
     pub leader: *const c_char,
-    /// Where clients reach that member, or an empty text.
+    /// Where clients reach the leader, or an empty text.
     pub leader_address: *const c_char,
-    /// The answers to many writes, or to the commands of a stream. One that has no encoded form has NULL for its bytes. Since ABI 1.16.
+    /// The answers to many writes, or to the commands of a stream. An answer that has no encoded form has NULL for its bytes.
+    /// Since ABI 1.16.
     pub answers: *const rsl_slice,
-    /// Their number.
+    /// The number of answers.
     pub answer_count: usize,
-    /// Of rsl_replica_progress_changed, and otherwise NULL. Since ABI 1.16.
+    /// The result of rsl_replica_progress_changed, or NULL for other calls. Since ABI 1.16.
     pub progress: *const rsl_replica_progress,
     /// For each command of a stream: the position from which a subscription continues after it. Since ABI 1.19.
     pub next_positions: *const rsl_position,
 }
 
-/// What a replica does.
+/// The role and the progress of a replica.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_replica_progress {
@@ -298,9 +301,9 @@ pub struct rsl_replica_progress {
     pub struct_size: u32,
     /// The version of the set, as far as this member has applied the log.
     pub version: u32,
-    /// 1 if it leads the set.
+    /// 1 if this member leads the set.
     pub is_leader: i32,
-    /// 1 if it has ended.
+    /// 1 if the replica has ended.
     pub has_ended: i32,
     /// The last applied decree.
     pub applied: u64,
@@ -316,9 +319,9 @@ pub struct rsl_replica_member {
     pub id: *const c_char,
     /// Where clients reach it, or an empty text.
     pub client_address: *const c_char,
-    /// 1 if it has a vote.
+    /// 1 if it is a voting member.
     pub is_voting: i32,
-    /// 1 if it leads, as far as this member knows.
+    /// 1 if it is the leader, as far as the queried replica knows.
     pub is_leader: i32,
 }
 
@@ -330,13 +333,14 @@ pub struct rsl_restore {
     pub struct_size: u32,
     /// The file of the backup.
     pub backup: *const c_char,
-    /// NULL, or any text that tells this set from an earlier one of the same backup. It is the same for all members.
+    /// NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. It is the same for all
+    /// members.
     pub token: *const c_char,
     /// NULL, or the member directory of an old member. Its commands after the backup are restored, too.
     pub logs: *const c_char,
-    /// With logs: the first command that is left out, unless its decree is 0.
+    /// With logs: the first command that is left out. The field is ignored if its decree is 0.
     pub until_position: rsl_position,
-    /// With logs: the first time that is left out, in microseconds since 1970, unless it is 0.
+    /// With logs: the first time that is left out, in microseconds since 1970. The field is ignored if it is 0.
     pub until_time_us: u64,
 }
 
@@ -361,7 +365,7 @@ pub type rsl_draw_fn = Option<
     ) -> i32,
 >;
 
-// SAFETY: see the declarations; numbers, pointers and nullable functions only.
+// SAFETY: these structs contain only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_application {}
 // SAFETY: as above.
 unsafe impl Sized32 for rsl_write {}

@@ -76,7 +76,7 @@ impl Wait {
     }
 }
 
-/// The number for rsl_cancel_wait of the last call with an rsl_done_fn that this thread has begun. These calls have one:
+/// Returns the number of this thread's last call that took an rsl_done_fn, for use with rsl_cancel_wait. These calls have a number:
 /// rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. All others have an effect that cannot be
 /// taken back, and give 0. Since ABI 1.17.
 #[unsafe(no_mangle)]
@@ -84,13 +84,13 @@ pub extern "C" fn rsl_last_wait() -> u64 {
     LAST_WAIT.get()
 }
 
-/// Ends the wait with this number, and frees what it holds. Its done is still called once, with RSL_OUTCOME_CANCELLED unless another
-/// outcome comes first. It never blocks or calls back. It ignores 0 and a wait that is over, even if its replica has been freed.
-/// Since ABI 1.17.
+/// Ends the wait with this number, and frees what it holds. Its done callback is still called once, with RSL_OUTCOME_CANCELLED unless
+/// another outcome comes first. This function never blocks or calls back. It ignores 0 and a wait that is over, even if its replica has
+/// been freed. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_cancel_wait(wait: u64) {
     guard!(caught, [] {
-        // In the child of a fork, a thread that does not exist may hold the lock.
+        // In a child of `fork`, the lock may be held by a thread that exists only in the parent.
         if wait != 0 && check_process().is_ok() {
             close(wait);
         }

@@ -18,7 +18,7 @@ use crate::guard::Fail;
 /// The most commands of a stream in one outcome.
 const PORTION: usize = 1024;
 
-/// The next commands. `position` says where the caller continues a stream.
+/// Collects the next commands of a stream. `position` computes the position from which the caller continues.
 async fn portion(
     member: &Replicated<Foreign>,
     from: Position,
@@ -49,11 +49,11 @@ async fn portion(
 }
 
 /// Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
-/// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory. A
-/// member that has not been current for read_timeout gives RSL_OUTCOME_TIMED_OUT.
+/// command it completes with none. A member keeps only the newest of the commands that it has applied since it loaded its state; see the
+/// setting stream_memory. A member that has not been current for read_timeout gives RSL_OUTCOME_TIMED_OUT.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_next(
     replica: *const rsl_replica,
@@ -69,11 +69,11 @@ pub unsafe extern "C" fn rsl_replica_next(
 }
 
 /// Like rsl_replica_next. Without a position, or if this member no longer has that command or the position is from before a recovery or a
-/// restore, it works like rsl_replica_read instead. Give the position of each outcome to the next call, at any member. Its index also names
-/// the history of the set. Since ABI 1.16.
+/// restore, it works like rsl_replica_read instead. Give the position of each outcome to the next call, at any member. The index of such a
+/// position also identifies the history of the set. Since ABI 1.16.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_subscribe(
     replica: *const rsl_replica,
@@ -84,7 +84,7 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let from = unsafe { from_or_null.as_ref() }.map(|from| Position::from(*from));
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let context = Opaque::new(ctx);
@@ -104,11 +104,11 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
     })
 }
 
-/// Completes when this member knows of another leader than the one with the id known. The outcome names it. An empty text, there and
-/// here, means that there is an election. Since ABI 1.16.
+/// Completes when the id of the leader, as this member sees it, differs from the argument known. The outcome names the new leader. An empty
+/// id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_leader_changed(
     replica: *const rsl_replica,
@@ -137,10 +137,11 @@ pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_re
     }
 }
 
-/// Completes with the progress of this member, as soon as that differs from known or the member has ended. Since ABI 1.16.
+/// Completes with the progress of this member, as soon as the progress differs from the argument known, or the member has ended.
+/// Since ABI 1.16.
 ///
 /// # Safety
-/// Pointers as the rules of the header say.
+/// All pointers follow the rules of the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_progress_changed(
     replica: *const rsl_replica,

@@ -1,4 +1,4 @@
-//! Logs who has asked for which administration, and whether it was accepted.
+//! Logs who has sent each administrative request, and whether the request was accepted.
 
 use parking_lot::Mutex;
 
@@ -9,14 +9,14 @@ use crate::wire::admin::{Answer, Edit, Request};
 /// Keeps senders that repeat themselves from filling the log.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// By the name of the sender. With a key for each request, one sender could take the places of all others.
+    /// Limits the logged refusals for each sender's name. With a key for each request, one sender could crowd out all others.
     refusals: Mutex<LogLimit<String>>,
     /// The line of the last accepted request.
     last: Mutex<String>,
 }
 
 impl Audit {
-    /// Anybody who reaches the port can cause this, so each sender gets one line a minute.
+    /// Logs a request that is not permitted. Anybody who reaches the port can cause one, so each sender gets one line a minute.
     pub(super) fn not_permitted(&self, now: Instant, sender: &Requester, request: &Request, why: &str) {
         let allowed = self.refusals.lock().allows(now, sender.name.clone());
         if let Some(left_out) = allowed {
@@ -53,7 +53,7 @@ pub(super) fn outcome(sender: &Requester, request: &Request, answer: &Answer) {
     }
 }
 
-/// What the sender has written stands in quotes, and cannot begin a line of its own.
+/// Describes a request for the log. The sender's text is quoted and escaped, so that it cannot begin a new line.
 fn line(sender: &Requester, request: &Request) -> String {
     let what = match request {
         Request::Change { edit, force } => {

@@ -1,5 +1,5 @@
-//! Sends a state that the application writes. Keep-alives show the receiver that its source runs [XFER-52], and a receiver whose
-//! connection is reset continues on a new one [XFER-55].
+//! Sends a state that the application writes. Keep-alives show the receiver that the sender is still running [XFER-52], and a receiver
+//! whose connection is reset continues on a new one [XFER-55].
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -14,20 +14,20 @@ use parking_lot::{Condvar, Mutex};
 use crate::replica::timer::Timer;
 use crate::wire::admin::KEEP_ALIVE;
 
-/// A receiver cannot ask for more keep-alives than this.
+/// The shortest interval between keep-alives that a receiver can ask for.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-/// So many sent bytes are kept, because they may be lost in buffers on the way.
+/// How many of the last sent bytes are kept for resending, because they may be lost in network buffers.
 const TAIL: u64 = 32 << 20;
-/// The application waits this long for a receiver to return. A shorter transfer than this begins again instead.
+/// How long the application waits for a receiver to reconnect. A transfer that has run for less time starts over instead.
 pub(crate) const RETURN: Duration = Duration::from_secs(1);
-/// The tail is kept for this long after its last byte has left.
+/// How long the last bytes of a transfer are kept after all of them have been sent.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// The bytes of one transfer, as far as they are still known.
+/// One transfer of a state, with the bytes that can still be resent.
 struct Stream {
     pause: Duration,
     tail: Mutex<Tail>,
-    /// The number of connections that send it, and whether one has sent all of it.
+    /// The number of connections that are sending this stream, and whether any connection has sent it to the end.
     senders: Mutex<(u32, bool)>,
     changed: Condvar,
 }
@@ -81,7 +81,7 @@ impl Stream {
         sent
     }
 
-    /// Returns whether other connections have sent the rest.
+    /// Waits for the receiver to reconnect. Returns whether a new connection has sent the rest of the stream.
     fn await_return(&self) -> bool {
         let mut senders = self.senders.lock();
         while !senders.1 && (!self.changed.wait_for(&mut senders, RETURN).timed_out() || senders.0 > 0) {}
@@ -94,14 +94,14 @@ impl Stream {
 pub(super) struct LastTransfer(Mutex<(String, Weak<Stream>, Option<Timer>)>);
 
 impl LastTransfer {
-    /// Sends what `write` writes on another thread. A keep-alive comes first, and between any two writes that are `pause` apart.
+    /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and whenever `write` is silent for `pause`.
     pub(super) fn send(
         &self,
         (receiver, pause): (Option<&str>, Duration),
         into: &mut dyn Write,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
     ) -> io::Result<()> {
-        // A receiver that has given up while this process stood still may show here, before the application begins.
+        // If the receiver gave up while this process was stalled, this write may fail before the application starts its work.
         into.write_all(&KEEP_ALIVE)?;
         let ((sender, parts), span, begun) =
             (mpsc::sync_channel(1), tracing::Span::current(), Instant::now());

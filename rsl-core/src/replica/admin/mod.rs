@@ -27,21 +27,21 @@ use audit::Audit;
 
 /// The name of the local socket in the member directory.
 const SOCKET: &str = "admin.sock";
-/// How long a change may take until it is executed here, and the pause between two polls.
+/// How long to wait until this replica has executed a change of the members, and how often to poll meanwhile.
 const CHANGE: Duration = Duration::from_secs(20);
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// After at least this time the tool hears what a wish waits for, and repeats it.
+/// The minimum wait for a requested change of the members. After the wait, the tool is told what blocks the change, and asks again.
 const WISH_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a replica that ends waits for the answers to the commands that it has begun.
+/// How long a stopping replica waits until the commands in progress have been answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
 
-/// Answers for one run of a replica.
+/// Answers administrative requests for one run of a replica, which lasts until it stops or restarts in place.
 pub(crate) struct Administration {
     replica: Replica,
     machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
-    /// Held during a change. The next one has to begin with its result.
+    /// Held during a change of the members, because each change must start from the result of the previous change.
     changing: Mutex<()>,
     /// Held for reading from the start of a command until its answer is written.
     answering: RwLock<()>,
@@ -87,7 +87,7 @@ impl Administration {
         drop(self.answering.try_write_for(ANSWER_TIMEOUT));
     }
 
-    /// Writes the answer, and what follows it.
+    /// Handles a request, and writes the answer and any file or state that follows the answer.
     pub(crate) fn answer(
         &self,
         request: &Request,
@@ -123,7 +123,7 @@ impl Administration {
             return send(&failed(why), into);
         }
         self.audit.accepted(sender, request);
-        // A backup may take hours, and changes nothing, so the end of the run cuts it off.
+        // A backup may take hours and changes nothing, so a stopping replica does not wait for it.
         let is_command = !matches!(request, Request::Backup | Request::Copy { .. });
         let _answering = is_command.then(|| self.answering.read());
         let answer = match request {
@@ -183,7 +183,7 @@ impl Administration {
             Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
                 self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
             }
-            // An earlier release would take a keep-alive for damage.
+            // A receiver of an earlier release would mistake a keep-alive for damaged data.
             _ => serve(into),
         }
     }
@@ -225,7 +225,7 @@ impl Administration {
             .map_or_else(|| failed(Refused::ShuttingDown), Answer::Wanted)
     }
 
-    /// Gives the node a wish, and waits until that is recorded or refused.
+    /// Asks the node for a change of the members, and waits until the request is recorded or refused.
     fn wish(&self, edit: &Edit, is_repeated: bool) -> Answer {
         let (sender, states) = mpsc::channel();
         let watch = Box::new(move |state: &WishState| sender.send(state.clone()).is_ok());
@@ -247,7 +247,7 @@ impl Administration {
             Err(why) => return failed(why),
             Ok(()) => {}
         }
-        // In an idle set, legacy members confirm the configuration with one heartbeat, and the step with the next one.
+        // In an idle set, legacy members need one heartbeat to confirm the configuration, and another to confirm a step of the change.
         let timeout = (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE);
         let (until, mut obstacle) = (Instant::now() + timeout, Obstacle::Changing);
         while let Some(state) =
@@ -263,7 +263,7 @@ impl Administration {
         Answer::Waits(obstacle)
     }
 
-    /// Proposes a change as it is, and waits until it is executed.
+    /// Proposes a change of the members in a single step, and waits until it is executed.
     fn change(&self, edit: &Edit, check: Check) -> Answer {
         let Some(_turn) = self.changing.try_lock() else {
             return failed("another change of the members is under way");
@@ -314,7 +314,7 @@ fn failed(why: impl std::fmt::Display) -> Answer {
     Answer::Failed(why.to_string())
 }
 
-/// Whether this caller may do more than look.
+/// Checks whether the setting `admin` allows this caller to send commands, and not only queries.
 const fn permit(setting: Option<&Admin>, caller: Caller) -> Result<(), &'static str> {
     match (setting, caller) {
         (Some(Admin::Socket | Admin::SocketAt(_)), Caller::Local) | (Some(Admin::Tls), Caller::Certified) => {

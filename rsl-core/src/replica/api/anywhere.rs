@@ -1,4 +1,4 @@
-//! Calls that work on any member, and need no more than the local replica where that is possible.
+//! Calls that work on any member. Where possible, they involve only the local replica.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ impl Replica {
     /// | `NotForwarded`, `QueueFull` | is never executed |
     /// | `NotPrimary`, `ShuttingDown` | may be executed without its cookie |
     ///
-    /// Either callback comes after those of earlier decrees, so a slow application gets it later than `timeout`.
+    /// Both callbacks wait for the callbacks of earlier decrees, so a slow application may get the cookie back after `timeout`.
     ///
     /// # Errors
     /// `InvalidParameter` when the request is empty or above the message limit, `QueueFull`, `ShuttingDown`, or `NotForwarded`
@@ -50,8 +50,8 @@ impl Replica {
         shared.progress.is_current(|| shared.clock.now())
     }
 
-    /// Ends this replica alone, because its application cannot continue. No further request is executed and no read sees the
-    /// present decree. Call it inside the callback that fails, and return from that as usual. The others continue, and a restart
+    /// Ends this replica alone, because its application cannot continue. No further request is executed and no read sees the present
+    /// decree. Call it inside the callback that fails, and return from that callback as usual. The other replicas continue, and a restart
     /// executes the decree again.
     pub fn fail(&self, reason: impl Into<String>) {
         self.shared().fail(reason.into());

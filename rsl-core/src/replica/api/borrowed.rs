@@ -8,10 +8,11 @@ use super::handle::Replica;
 use crate::replica::shared::{Cookie, Grouping, Refused};
 use crate::types::Decree;
 
-/// Copying up to this many bytes in vain costs less than taking the queue's lock twice for every request.
+/// Requests up to this size are copied before the limits are checked. A wasted copy costs less than locking the queue twice for every
+/// request.
 const SMALL: usize = 64 << 10;
 
-/// A copy of `request`, unless `admits` refuses it. Without memory for it, the queue counts as full.
+/// A copy of `request`, unless `admits` refuses it. Returns `QueueFull` if there is no memory for the copy.
 fn copy(request: &[u8], admits: impl FnOnce() -> Result<(), Refused>) -> Result<Bytes, Refused> {
     if request.len() > SMALL {
         admits()?;

@@ -1,4 +1,4 @@
-//! Changes of the members: the calls, and the questions to the proposed members. [`Change`] has the rules.
+//! The calls that change the members, and that first ask the proposed members for their status. [`Change`] has the rules.
 
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::{Arc, mpsc};
@@ -19,17 +19,18 @@ use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
 
-/// The change does not wait longer for an answer, or for the vote between the question and the introduction.
+/// How long a change waits for a member's status. It also limits the wait for the log entry that must come before new members are told that
+/// they may vote.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
     /// `abort_change_configuration` returns the cookie.
     ///
-    /// A call that adds members first asks them, and the connected ones that stay, for their status, and waits up to a second for
-    /// them. If an added member has an empty directory, the call can take two seconds more. An added member that has answered may
-    /// vote as soon as it has caught up. Any other added member needs a majority that serves without it, or an answer from all members
-    /// [HARD-395].
+    /// A call that adds members first queries the status of the added members and of the connected members that stay, and waits up to a
+    /// second for the answers. If an added member has an empty directory, the call can take two seconds more. An added member that has
+    /// answered may vote as soon as it has caught up. Any other added member needs a majority that serves without it, or an answer from all
+    /// members [HARD-395].
     ///
     /// # Errors
     /// `InvalidParameter` for the reasons of [`propose_members`](Self::propose_members), which the log names; `NotPrimary`, or
@@ -89,7 +90,7 @@ impl Replica {
         forms::warn_about(&change.members.nodes);
         if self.is_primary() {
             (check > Check::Nothing).then(|| Replica::check_families(&change, &shared)).transpose()?;
-            // The loop cannot ask itself, from the handler of a log line.
+            // `ask` returns `None` if the loop's own thread calls it, which can happen in a log handler.
             let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
             };
@@ -112,7 +113,7 @@ impl Replica {
         change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
     }
 
-    /// Asks who answers at the old addresses of the members that move. `probes` are the answers at the new ones.
+    /// Asks who answers at the old addresses of the members that move. `probes` are the answers at the new addresses.
     pub(super) fn check_old_addresses(
         change: &Change,
         shared: &Shared,
@@ -123,7 +124,7 @@ impl Replica {
         Change::review_moves(probes, &Replica::ask_all(change, shared, asked.collect()))
     }
 
-    /// Asks the proposed members at once, as far as the change needs that.
+    /// Queries, in parallel, the status of the proposed members whose answers the change needs.
     fn probe(&self, change: &Change, shared: &Shared) -> Vec<Probe> {
         let asked = change.to_ask(shared.node.id, || {
             let peers = self.replicas_information().into_iter();
@@ -133,10 +134,10 @@ impl Replica {
         Replica::ask_all(change, shared, asked.into_iter().map(|node| (node, question.clone())).collect())
     }
 
-    /// Tells the new directories that they may vote in the next configuration. Returns the members that have taken that.
+    /// Tells the members with new directories that they may vote in the next configuration. Returns the members that have answered.
     fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
         let (sender, receiver) = mpsc::channel();
-        // The loop cannot answer itself.
+        // On the loop's thread, the request is skipped, because the loop cannot answer while it waits here.
         Some(sender)
             .filter(|_| !is_loop_thread())
             .into_iter()
@@ -148,7 +149,7 @@ impl Replica {
         answers.into_iter().filter(|(_, answer)| answer.is_some()).map(|(member, _)| member).collect()
     }
 
-    /// Whether a member answers a question for its status.
+    /// Whether a member answers a status query.
     pub(crate) fn gets_answer(&self, node: &Node) -> bool {
         let shared = self.run();
         let node = shared.resolved.lock().get(&node.id).unwrap_or(node).clone();
@@ -167,7 +168,7 @@ impl Replica {
             let (node, sender, tls) =
                 (resolved.unwrap_or_else(|| Node::clone(node)), sender.clone(), shared.tls.clone());
             let span = shared.span.clone();
-            // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone by then.
+            // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone when the thread ends.
             let own = shared.config.local_ip(&shared.node);
             let body = move || {
                 // An answer in the other address family would not show that packets arrive.

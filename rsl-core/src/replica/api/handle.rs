@@ -18,7 +18,7 @@ use crate::settings::without_stand_ins;
 use crate::threads::is_loop_thread;
 use crate::types::{Decree, MemberId, MemberSet, Node, SetId};
 
-/// The legacy Bootstrap looks for success after this time, at least once.
+/// The interval at which the legacy Bootstrap checks for success. It always waits for at least one interval.
 const BOOTSTRAP_ROUND: Duration = Duration::from_secs(1);
 
 /// A replica. Clones are cheap and refer to the same replica. Dropping the handle does not end the replica:
@@ -49,7 +49,7 @@ impl Replica {
         Replica { current: Arc::new(ArcSwap::new(self.run())), ..self.clone() }
     }
 
-    /// Lets the runtime and its metrics know this replica as long as it has a handle.
+    /// Registers this replica with the runtime and its metrics, for as long as a handle of the replica exists.
     pub(crate) fn register(&self) {
         self.shared().runtime.0.replicas.add(&self.node, &self.current);
     }
@@ -59,7 +59,7 @@ impl Replica {
         self.current.load()
     }
 
-    /// The same, to keep for long.
+    /// Like `shared`, but the result may be kept for a long time.
     pub(crate) fn run(&self) -> Arc<Shared> {
         self.current.load_full()
     }
@@ -99,12 +99,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Reads everything that was answered before this call, on any replica and without writing to the log: the callback
-    /// `execute_fast_read` gets the request when the local state is new enough. The replica asks a majority for that, many
-    /// reads with one question. After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request`
-    /// with `FastReadStale`. That needs a free reader thread, and a restart in place has none until the state is restored.
+    /// Reads everything that was answered before this call, on any replica and without writing to the log: the callback `execute_fast_read`
+    /// gets the request when the local state is new enough. The replica asks a majority how new the state must be, and many reads share one
+    /// question. After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request` with `FastReadStale`. The
+    /// timeout needs a free reader thread, and a restart in place has none until the state is restored.
     ///
-    /// While a legacy member is connected, a question may take up to 100 ms longer, because such members log it.
+    /// While a legacy member is connected, a question may take up to 100 ms longer, because such members write the question to their log.
     ///
     /// # Errors
     /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `QueueFull`, or `ShuttingDown`.
@@ -119,9 +119,8 @@ impl Replica {
         self.ask_for_read(Answer::Callback { payload, cookie }, timeout)
     }
 
-    /// Calls `done` when the local state contains everything that was answered before this call, or with `FastReadStale`
-    /// after `timeout`. A thread of the library calls it, so it must return quickly. After a restart in place the state may
-    /// be older again.
+    /// Calls `done` when the local state contains everything that was answered before this call, or with `FastReadStale` after `timeout`. A
+    /// thread of the library calls `done`, so `done` must return quickly. After a restart in place the state may be older again.
     ///
     /// # Errors
     /// `QueueFull` or `ShuttingDown`. Then `done` is not called.
@@ -133,7 +132,8 @@ impl Replica {
         if !self.shared().is_starting() {
             return self.ask_for_read(Answer::Call(Box::new(done)), timeout);
         }
-        // No reader thread watches the time while the state is restored. Whoever comes first takes `done`.
+        // While the state is restored, no reader thread enforces the timeout, so a timer does. The answer or the timer, whichever comes
+        // first, calls `done`.
         let done = Arc::new(Mutex::new(Some(done)));
         let end = move |result| {
             let done = done.lock().take();
@@ -164,8 +164,8 @@ impl Replica {
     /// the read is refused if it would have to wait. After `Ok`, exactly one callback returns the cookie.
     ///
     /// # Errors
-    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `FastReadStale`,
-    /// `QueueFull`, or `ShuttingDown`. The last one also before the start and after the end.
+    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `FastReadStale`, `QueueFull`, or
+    /// `ShuttingDown`. `ShuttingDown` is also returned before the replica starts and after it has ended.
     pub fn fast_read(
         &self,
         at: Decree,
@@ -191,18 +191,18 @@ impl Replica {
             return Err(Refused::BootstrapFailed);
         }
         if self.is_primary() && members.verify(self.shared().progress.version()).is_ok() {
-            // The loop may wait for the callback that makes this call.
+            // Answer without asking the loop, which may be waiting for the callback that makes this call.
             return Err(Refused::AlreadyBootstrapped);
         }
         crate::settings::forms::warn_about(&members.nodes);
         let (members, timeout) = (Arc::new(without_stand_ins(members)), timeout.max(BOOTSTRAP_ROUND));
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
-        // A paused loop does not see the time pass.
+        // A paused loop handles no timeouts, so this wait needs its own limit.
         result
             .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
             .unwrap_or(Err(Refused::BootstrapFailed))?;
-        // Services count on a primary that takes requests by then.
+        // Services expect that the primary accepts requests as soon as `bootstrap` returns.
         let (shared, begun) = (self.current.load_full(), Instant::now());
         while !shared.order.lock().is_told(shared.progress.role() == Role::Primary)
             && begun.elapsed() < BOOTSTRAP_ROUND
@@ -216,7 +216,8 @@ impl Replica {
     /// `Ok`, exactly one `state_copied` with this cookie follows on a separate thread.
     ///
     /// # Errors
-    /// `ShuttingDown`, also when no thread can be created. A call during a start that then fails has no callback.
+    /// `ShuttingDown`, also when no thread can be created. If the call is made while the replica starts, and that start fails, no callback
+    /// follows.
     pub fn copy_state_from_replica(&self, cookie: Cookie) -> Result<(), Refused> {
         let shared = self.current.load_full();
         if shared.request_queue.is_draining() || shared.mailbox.is_closed() {
@@ -257,10 +258,11 @@ impl Replica {
         }
     }
 
-    /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms
-    /// [HARD-566]. It ends a [`fast_failover`](crate::replica::Setup::fast_failover) that the program has not asked for.
+    /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms [HARD-566]. The
+    /// call also turns off [`fast_failover`](crate::replica::Setup::fast_failover) if that setting was on only by default.
     pub fn change_election_delay(&self, delay: Duration) {
-        // An election needs time, and a multiple of the delay limits it. The upper limit is the legacy parameter's.
+        // The minimum gives an election enough time, because its timeout is a multiple of the delay. The maximum is the largest value of
+        // the legacy parameter.
         let delay = delay.clamp(Duration::from_millis(100), Duration::from_secs(u32::MAX.into()));
         self.shared().change_election_delay(delay);
     }
@@ -348,7 +350,7 @@ impl Replica {
         self.current_primary().filter(|primary| follows && primary.id != shared.node.id)
     }
 
-    /// Wants a checkpoint of `decree` or a later one. A primary copies it from the others, if there are any.
+    /// Requests a checkpoint of `decree` or later. A primary copies the checkpoint from another member, if the set has other members.
     #[cfg(feature = "replicated")]
     pub(crate) fn want_checkpoint(&self, decree: Decree) {
         self.shared().mailbox.event(Event::CopyCheckpoint(decree));
@@ -407,8 +409,8 @@ impl Replica {
         self.replicas_information().into_iter().find(|health| health.member == member)
     }
 
-    /// Asks the loop. `None` means that the loop has ended, or that a loop itself asks: from the handler of a log line. The loop
-    /// never waits for a callback.
+    /// Sends the loop a request, and waits for the answer. Returns `None` if the loop has ended, or if the caller is itself a loop thread,
+    /// as in a log handler. The loop never waits for a callback.
     pub(crate) fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
         if is_loop_thread() {
             return None;
@@ -437,15 +439,14 @@ impl Replica {
 
     fn set_paused(&self, paused: bool) {
         if self.shared().is_running() {
-            // An answer means that the loop has done it. No answer means that the replica has ended.
+            // An answer means that the loop has paused or resumed. No answer means that the replica has ended.
             let _ = self.ask(|done| LoopMessage::Pause(paused, done));
         }
     }
 
-    /// Ends the replica [API-55] [PROTO-170]: executes the remaining chosen decrees, aborts waiting requests with
-    /// `ShuttingDown`, calls `shut_down`, then ends all threads and closes the ports. The aborts and `shut_down` run on this
-    /// thread. Inside a callback of this replica it is [`begin_unload`](Self::begin_unload) [HARD-576]. It may be called
-    /// repeatedly.
+    /// Ends the replica [API-55] [PROTO-170]: executes the remaining chosen decrees, aborts waiting requests with `ShuttingDown`, calls
+    /// `shut_down`, then ends all threads and closes the ports. The aborts and `shut_down` run on this thread. Inside a callback of this
+    /// replica this call acts like [`begin_unload`](Self::begin_unload) [HARD-576]. It may be called repeatedly.
     pub fn unload(&self) {
         if self.is_inside_callback() {
             return self.begin_unload();
@@ -474,7 +475,7 @@ impl Replica {
         }
     }
 
-    /// Whether the calling thread is inside a callback of this replica. Those of other replicas do not count.
+    /// Whether the calling thread is inside a callback of this replica. Callbacks of other replicas do not count.
     #[must_use]
     pub fn is_inside_callback(&self) -> bool {
         self.shared().callbacks.is_inside()
@@ -494,8 +495,8 @@ impl Replica {
         }
     }
 
-    /// Calls `then` with the reason when the replica has ended, or now if it has. It runs on a thread that ends other replicas as
-    /// well, so it must return quickly. A restart in place does not count as an end.
+    /// Calls `then` with the reason when the replica has ended, or at once if it has already ended. `then` runs on a thread that ends other
+    /// replicas as well, so it must return quickly. A restart in place does not count as an end.
     pub fn when_ended(&self, then: impl FnOnce(StopReason) + Send + 'static) {
         self.watch(Box::new(then));
     }

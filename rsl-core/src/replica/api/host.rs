@@ -12,10 +12,10 @@ use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::Decree;
 use crate::wire::Vote;
 
-/// A [`Host`], with the calls that do not come from the executor.
+/// Extends [`Host`] with the calls to the application that the executor does not make.
 pub(crate) trait ReplicaHost: Host + Send + Sync {
-    /// The callbacks for what only a [`StateMachine`] has: fast reads, copies on request, its own resolver, and a say in elections and
-    /// restarts.
+    /// The application's [`StateMachine`], if it has one. Only such an application handles fast reads, requests checkpoint copies, resolves
+    /// names, and decides about elections and restarts.
     fn state_machine(&self) -> Option<&dyn StateMachine> {
         None
     }
@@ -23,8 +23,8 @@ pub(crate) trait ReplicaHost: Host + Send + Sync {
     /// The role of the replica or its hint of the primary has changed. This runs on the thread of the loop, and must not wait.
     fn leader_may_differ(&self) {}
 
-    /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must
-    /// not wait. With `false`, [`Notification::Abort`] follows in its turn.
+    /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must not
+    /// wait. If it returns `false`, [`Notification::Abort`] is delivered later, in the usual order.
     fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
         false
     }
@@ -81,7 +81,7 @@ impl Host for CallbackHost {
             }
             save_state |= execution.wants_save();
         }
-        // A state on disk would commit a part of the decree, and a restart would skip the rest.
+        // After a failure, `after_execute` would make a state on disk commit part of the decree, and a restart would skip the rest.
         if shared.failure().is_none() {
             self.machine.after_execute();
         }
@@ -123,7 +123,7 @@ impl Host for CallbackHost {
     }
 }
 
-/// Passes a fast read to the application, or aborts one that comes without its request because it is stale.
+/// Passes a fast read to the application. If `request` is `None`, the read is stale and is aborted.
 pub(crate) fn answer_read(machine: &dyn StateMachine, request: Option<&[u8]>, cookie: Cookie) {
     match request {
         Some(request) => machine.execute_fast_read(request, cookie),

@@ -1,7 +1,7 @@
 //! The built-in look-up of host names.
 //!
-//! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to say nothing. So inside
-//! such a call a look-up runs on a thread of its own, and a later call takes its result.
+//! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to time out. So inside such a call a
+//! look-up runs on a thread of its own, and a later call takes its result.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,13 +19,14 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// A result that nobody has taken for this long is out of date.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// A look-up that nobody has asked for so long is forgotten. Its member has left, or has an address that works.
+/// A look-up is forgotten if nobody has asked for its result for this long. By then, the member has left or has a working address.
 const UNWANTED: Duration = Duration::from_secs(60);
 
 type Found = Result<Vec<IpAddr>, String>;
 
 thread_local! {
-    /// The look-ups of the replica whose `resolve_node` runs on this thread. A box needs no destructor while it is absent.
+    /// The look-ups of the replica whose `resolve_node` runs on this thread. The value is `None` outside that call, so it needs no
+    /// destructor.
     static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
 }
 
@@ -40,14 +41,14 @@ struct Running {
 #[derive(Debug)]
 pub(crate) struct LookUps {
     threads: Arc<Threads>,
-    /// The address that the replica listens on. Peers know it by its address, so it calls them in the same family.
+    /// The address that the replica listens on. Peers know it by its address, so it connects to them in the same address family.
     own: IpAddr,
     running: BTreeMap<String, Running>,
     #[cfg(test)]
     pretended: BTreeMap<String, Vec<IpAddr>>,
-    /// The addresses that the last one has found.
+    /// The addresses that the last look-up has found.
     last: Vec<Ipv4Addr>,
-    /// Why the last one has no address.
+    /// Why the last look-up found no address.
     pub(crate) failure: Option<String>,
 }
 
@@ -71,7 +72,7 @@ impl LookUps {
         self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
-    /// Runs `call`, whose look-ups are those in `place`.
+    /// Runs `call`, and lends it the look-ups in `place` through the thread-local `CURRENT`.
     pub(crate) fn during<T>(place: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
         struct Lent<'a>(&'a mut Option<Box<LookUps>>);
         impl Drop for Lent<'_> {
@@ -136,7 +137,7 @@ impl LookUps {
 
     fn start(&mut self, host: &str) -> Result<Result<(Found, Instant), RecvTimeoutError>, String> {
         let ((sender, receiver), name) = (mpsc::channel(), host.to_owned());
-        // The replica may have ended by then.
+        // A failed send is ignored, because the replica may end before the look-up does.
         let body = move || drop(sender.send((look_up(&name), Instant::now())));
         let thread = std::thread::Builder::new().name("rsl name".to_owned());
         self.threads.start(thread, body).map_err(|error| format!("no thread to look it up: {error}"))?;
@@ -151,7 +152,7 @@ pub(super) const fn reaches(own: IpAddr, other: IpAddr) -> bool {
     other.is_ipv6() == own.is_ipv6() || (own.is_ipv6() && own.is_unspecified())
 }
 
-/// The addresses of a name, those of IPv4 first.
+/// Looks up the addresses of a host name, and sorts IPv4 before IPv6.
 fn look_up(host: &str) -> Found {
     let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
     let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
@@ -159,7 +160,7 @@ fn look_up(host: &str) -> Found {
     Ok(found)
 }
 
-/// All addresses of a node's host name. One of IPv6 has a [stand-in](crate::net::address).
+/// All addresses of a node's host name. An IPv6 address is represented by an IPv4 [stand-in](crate::net::address).
 pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
     let Ok(host) = std::str::from_utf8(node.host()) else { return Vec::new() };
     let found = CURRENT.with_borrow_mut(|current| current.as_mut().map(|current| current.addresses(host)));

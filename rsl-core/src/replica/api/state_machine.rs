@@ -46,7 +46,8 @@ impl Execution {
     }
 }
 
-/// Writes the state as it was when the application handed this out. It runs on a thread of the library, beside all callbacks.
+/// A function that writes the state as it was when the snapshot was taken. It runs on a thread of the library, concurrently with all
+/// callbacks.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// Receives the primary cookie from [`StateMachine::can_become_primary`] [API-27].
@@ -74,7 +75,7 @@ impl CookieSink {
         CookieSink { limit: Some(limit), ..CookieSink::default() }
     }
 
-    /// The cookie, or the length of one that is too long.
+    /// Returns the cookie. If the cookie was too long, returns its length as the error.
     pub(crate) fn into_bytes(self) -> Result<Vec<u8>, usize> {
         self.refused.map_or(Ok(self.cookie), Err)
     }
@@ -87,7 +88,7 @@ pub trait StateReader: Read + Seek + fmt::Debug {
     fn size(&self) -> u64;
     /// The path of the checkpoint file.
     fn path(&self) -> &Path;
-    /// The bytes of state in each checksummed block; no read crosses its end. `None` if the file has no blocks.
+    /// The bytes of state in each checksummed block; no read crosses the end of a block. `None` if the file has no blocks.
     fn block_len(&self) -> Option<u64> {
         None
     }
@@ -137,20 +138,20 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that all requests of the decree are executed.
     fn after_execute(&self) {}
 
-    /// For a state on disk: makes everything durable that was executed, and returns how far that is. The application stores the
-    /// decree of each request together with its effect; [`Replica::set_identity`] has the set. `None`, the default, means a state
-    /// in memory. All members of a set must be of one kind.
+    /// For a state on disk: makes all executed requests durable, and returns the position that the state has reached. The application
+    /// stores the decree of each request together with its effect; [`Replica::set_identity`] identifies the set. `None`, the default, means
+    /// a state in memory. All members of a set must be of one kind.
     ///
-    /// The replica asks before each `load_state`, and in place of saving a checkpoint. With a state on disk:
+    /// The replica calls this method before each `load_state`, and in place of saving a checkpoint. With a state on disk:
     ///
-    /// - A start calls `load_state(None)`, which means "continue with what you have", and executes the later decrees only. It
-    ///   fails if the state is ahead of the log, or belongs to another set.
+    /// - At its start, the replica calls `load_state(None)`, which means "continue with what you have", and executes the later decrees
+    ///   only. The start fails if the state is ahead of the log, or belongs to another set.
     /// - The whole state is saved only for a member that needs it, and for a backup.
     /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Store [`StateReader::decree`] last, and
-    ///   [`StoredPosition::LOADING`] first unless the rest is one transaction. Position 0 would call half a state empty.
+    ///   [`StoredPosition::LOADING`] first unless the rest is one transaction. Position 0 would make a half-loaded state look empty.
     ///
     /// # Errors
-    /// Then the replica ends.
+    /// An error ends the replica.
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
         Ok(None)
     }
@@ -159,7 +160,7 @@ pub trait StateMachine: Send + Sync + 'static {
     /// [`save_state`](Self::save_state) and executes nothing meanwhile.
     ///
     /// # Errors
-    /// Then there is no checkpoint or copy, and it is tried again later.
+    /// After an error, no checkpoint or copy is made, and the replica tries again later.
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         Ok(None)
     }

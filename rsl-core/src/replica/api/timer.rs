@@ -1,5 +1,5 @@
-//! Ends calls on time, whatever the threads of their replica are busy with. The caller's runtime may have no timer, so the process
-//! has one thread for that while anything is pending.
+//! Timers that end calls at their deadlines, even while the replica's threads are busy. The caller's runtime may have no timer, so the
+//! process runs one timer thread while any timer is pending.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,12 +15,12 @@ struct Pending {
     has_thread: bool,
 }
 
-/// The end of a timeout that begins now. A longer one than a century counts as that.
+/// The deadline of a timeout that begins now. The timeout is capped at about 136 years.
 pub(crate) fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(Duration::from_secs(u32::MAX.into()))
 }
 
-/// An action that waits for its time. Dropping this takes it back.
+/// A scheduled action. Dropping the timer cancels the action.
 #[derive(Debug)]
 pub(crate) struct Timer((Instant, u64));
 
@@ -57,7 +57,7 @@ impl Drop for Timer {
         if pending.actions.is_empty() {
             CHANGED.notify_one();
         }
-        // The action may own another timer.
+        // Unlock first: the action may own another timer, whose `drop` takes the same lock.
         drop(pending);
         drop(action);
     }
@@ -69,7 +69,7 @@ fn run() {
         let at = first.key().0;
         if at <= Instant::now() {
             let action = std::panic::AssertUnwindSafe(first.remove());
-            // The panic of one caller's function must not take the timeouts of all others with it.
+            // A panic in one action must not end this thread, which runs the timeouts of all callers.
             MutexGuard::unlocked(&mut pending, || drop(std::panic::catch_unwind(action)));
         } else {
             CHANGED.wait_until(&mut pending, at);

@@ -1,4 +1,5 @@
-//! Carries a wish for other members to the node, with the answers of the new members. The node judges both [V7-56].
+//! Passes a requested change of the members (a wish) to the node, together with the status of the new members. The node checks the request
+//! and the status [V7-56].
 
 use super::handle::Replica;
 use crate::engine::Engine;
@@ -9,10 +10,11 @@ use crate::types::MemberSet;
 use crate::wire::admin::Edit;
 
 impl Replica {
-    /// Gives the node a wish, after one question to each member that it adds or moves. If the replica ends, the wish is dropped.
+    /// Queries each member that the requested change adds or moves, and then passes the request to the node. If the replica ends, the
+    /// request is dropped.
     ///
     /// # Errors
-    /// When the edit cannot be right, or such a member does not answer as itself or could not read the logs.
+    /// When the edit is invalid, or an added or moved member does not answer under its own id or would be unable to read the logs.
     pub(crate) fn wish(&self, mut wish: Wish) -> Result<(), ChangeRefused> {
         let shared = self.run();
         let _span = shared.span.enter();
@@ -34,7 +36,7 @@ impl Replica {
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         })?;
-        // Its advice is right only when the member's own directory answers at the new address.
+        // This check comes last, because the advice in its error assumes that the member runs with its own directory at the new address.
         Replica::check_old_addresses(&change, &shared, &probes)?;
         shared.mailbox.post(LoopMessage::Wish(wish));
         Ok(())

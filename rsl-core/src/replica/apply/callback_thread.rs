@@ -38,12 +38,12 @@ pub(crate) enum CallbackTask {
 #[derive(Clone, Debug)]
 pub(crate) struct CallbackTasks {
     pub(crate) sender: Sender<CallbackTask>,
-    /// Wakes the task of the workers that takes the place of the thread.
+    /// Wakes the worker task that replaces the callback thread when replicas share threads.
     pub(crate) signal: Arc<Signal>,
 }
 
 impl CallbackTasks {
-    /// Returns the task if the thread has ended.
+    /// Submits a task. Gives the task back if the callback thread has ended.
     pub(crate) fn send(&self, task: CallbackTask) -> Option<CallbackTask> {
         let returned = self.sender.send(task).err().map(|SendError(task)| task);
         self.signal.notify_one();
@@ -88,7 +88,7 @@ pub(crate) struct ThreadGroups {
 
 /// Restarts a replica in place [PROTO-169].
 pub(crate) trait Reload: Send {
-    /// Whether a replica that ended for this reason does that.
+    /// Whether a replica that ended for this reason restarts in place.
     fn wants(&self, reason: &StopReason) -> bool;
 
     /// Starts the next run after the previous one has ended completely. `load_state` runs on this thread.
@@ -103,13 +103,12 @@ pub(crate) struct CallbackThread {
     pub(crate) groups: ThreadGroups,
     pub(crate) copier: Arc<Copier>,
     pub(crate) reload: Box<dyn Reload>,
-    /// The number of the notification that comes before the next task.
+    /// The notifications up to this number must be delivered before the next task runs.
     pub(crate) notifying: u64,
 }
 
 impl CallbackThread {
-    /// Performs tasks until the replica has ended, which returns true. If it does not wait for tasks, it returns false when
-    /// there is none at the moment.
+    /// Performs tasks, and returns true when the replica has ended. If `waits` is false, returns false as soon as no task is ready.
     pub(crate) fn run_in(slot: &mut Option<CallbackThread>, waits: bool) -> bool {
         while let Some(thread) = slot {
             if !thread.notify() {
@@ -121,7 +120,7 @@ impl CallbackThread {
                 task => task.ok(),
             };
             match task {
-                // Without a sender, the start of the replica has failed.
+                // The channel is closed, which means that the replica has failed to start.
                 None => break,
                 Some(CallbackTask::Ask { question, ask, from }) => thread.survive(|| {
                     let answer =
@@ -146,14 +145,14 @@ impl CallbackThread {
         true
     }
 
-    /// Calls the application. After a panic this thread is still needed to end the replica.
+    /// Calls the application and catches a panic, because this thread is still needed to end the replica.
     fn survive(&self, call: impl FnOnce()) {
         if let Err(text) = catch_panic("rsl callbacks", call) {
             self.shared.stop(StopReason::Panicked(text));
         }
     }
 
-    /// Delivers the notifications that come before the next task. A task of the workers returns false when it has to wait.
+    /// Delivers the notifications that come before the next task. On a shared worker thread, it returns false instead of waiting.
     fn notify(&mut self) -> bool {
         let executor = self.shared.executor(&*self.machine);
         let tell = |due| self.survive(|| executor.deliver(due));
@@ -163,8 +162,8 @@ impl CallbackThread {
         self.notifying == 0
     }
 
-    /// Leaves the last callbacks to the caller that unloads the replica, or makes them. A task of the workers makes them on another
-    /// thread, because its own may have to run the callbacks that the end waits for.
+    /// Hands the last callbacks to the caller of `unload`, if there is one, and otherwise runs them. A worker task runs them on another
+    /// thread, because its own thread may be needed for callbacks that must finish first.
     fn end(
         self,
         reason: StopReason,
@@ -199,14 +198,14 @@ impl CallbackThread {
         copier.end();
         shared.execution.change(ExecutionOrder::stop);
         groups.execution.join();
-        // The application has to hear of the end even if the disk hangs. The threads that wait for it keep the directory locked.
+        // The application must be told of the end even if the disk hangs. The threads that wait for the disk keep the directory locked.
         let hangs = || shared.progress.writing_for(shared.clock.now()) >= LAST_WRITE;
         if !hangs() {
             shared.close_notes();
         }
         let left = shared.order.lock().take_last(&shared);
         shared.executor(&*machine).deliver(left);
-        // This releases the directory. It may be opened again as soon as the replica has ended.
+        // Dropping the copier releases the directory, which may be opened again as soon as the replica has ended.
         drop(copier);
         shared.reads.close();
         groups.readers.join();
@@ -217,7 +216,7 @@ impl CallbackThread {
             machine.notify(Notification::Abort(cookie, Refused::ShuttingDown));
         }
         if !shared.is_unload_wanted() && shared.failure().is_none() && reload.wants(&reason) {
-            // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
+            // A restart in place does not call ShutDown, because no callback of this replica may follow ShutDown [DEC-13].
             if shared.request_queue.is_open() {
                 shared.request_queue.ended();
                 machine.notify(Notification::Status(false));

@@ -1,4 +1,4 @@
-//! The execution thread: performs what the node's order of execution names.
+//! The execution thread: performs the steps that the node's `ExecutionOrder` hands out.
 
 use std::io;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ pub(crate) struct ExecutionThread {
     shared: Arc<Shared>,
     machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
-    /// The files too, except in tests.
+    /// The same object as `files`, except in tests.
     pub(crate) disk: Arc<dyn ExecutionDisk + Send + Sync>,
     /// The thread that writes a snapshot.
     saving: Option<JoinHandle<()>>,
 }
 
-/// How often a saved checkpoint looks for the agreed digest that it waits for.
+/// After saving a checkpoint, the saving thread checks at this interval whether the members have agreed on the digest.
 const AGREEMENT_POLL: Duration = Duration::from_millis(5);
 
 impl Drop for ExecutionThread {
@@ -42,7 +42,7 @@ impl ExecutionThread {
         ExecutionThread { shared, machine, disk: Arc::clone(&files) as _, files, saving: None }
     }
 
-    /// Runs until the queue is stopped and empty. A task returns false when it has to wait.
+    /// Runs until the queue is stopped and empty. On a shared worker thread, it returns false instead of waiting.
     pub(crate) fn run(&mut self) -> bool {
         let (shared, machine, files) = self.parts();
         let executor = shared.executor(&*machine);
@@ -99,7 +99,7 @@ impl ExecutionThread {
     }
 
     fn join_save(&mut self) {
-        // It catches its panics.
+        // The result is ignored, because the saving thread catches its own panics.
         drop(self.saving.take().map(JoinHandle::join));
     }
 }

@@ -12,7 +12,7 @@ use crate::threads::{beside_loop, catch_panic};
 /// After this time the execution thread gets the remaining decrees.
 const LONGEST: Duration = Duration::from_millis(1);
 
-/// Performs the steps that the order lends, and wakes the execution thread for the rest.
+/// Performs the steps that the `ExecutionOrder` allows on the loop's thread, and wakes the execution thread for the rest.
 pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let executor = shared.executor(machine);
     let begun = shared.clock.now();

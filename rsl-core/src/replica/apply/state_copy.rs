@@ -1,4 +1,4 @@
-//! The connections and pauses of a replica that copies a state on disk from another member.
+//! Opens the connections and does the waiting for a replica that copies a state on disk from another member.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddrV4;
@@ -60,12 +60,12 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
     });
 }
 
-/// The answer of a source, which continues on a new connection when one ends too early [XFER-55].
+/// Reads a state from another member, and resumes on a new connection if the current connection ends too early [XFER-55].
 struct Resuming<'a> {
     stream: Box<dyn Read>,
     open: &'a dyn Fn(&Request) -> io::Result<Box<dyn Read>>,
     begun: Instant,
-    /// The number of bytes so far, and before this connection.
+    /// The number of bytes received so far. `opened_at` is its value when the current connection was opened.
     received: u64,
     opened_at: u64,
 }

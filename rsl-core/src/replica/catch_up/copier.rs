@@ -22,12 +22,13 @@ pub(crate) struct Copier {
     machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
     spawner: Arc<dyn ThreadSpawner>,
-    /// The copies that are prepared or run.
+    /// Tracks the copies that are prepared or running.
     group: ThreadGroup,
     cancellers: Mutex<Vec<LearnCanceller>>,
 }
 
-/// A copy that the end of the replica waits for. The loop cannot start it, because the application's spawner may block.
+/// A prepared copy of a checkpoint. The replica does not end before the copy does. The loop cannot start the copy, because the
+/// application's spawner may block.
 pub(crate) struct StateCopy {
     copier: Arc<Copier>,
     cookie: Cookie,
@@ -54,7 +55,7 @@ impl StateCopy {
         spawned.inspect_err(|error| tracing::error!(%error, "cannot create a thread to copy a checkpoint"))
     }
 
-    /// For a caller that does not wait: without a thread the application is told that no source was found.
+    /// Starts the copy for a caller that does not wait. If no thread can be created, tells the application that no source was found.
     pub(crate) fn start_or_report(self) {
         let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
         if self.start().is_err() {
@@ -117,7 +118,7 @@ impl Copier {
         self.report(copied.map(|info| info.decree), cookie);
     }
 
-    /// Tells the state machine that has asked for the copy which checkpoint has arrived, if any.
+    /// Tells the state machine which checkpoint was copied at its request, if any.
     fn report(&self, copied: Option<Decree>, cookie: Cookie) {
         let Some(machine) = self.machine.state_machine() else { return };
         let path = copied.map(|decree| self.shared.name_of(&self.files.checkpoint_path(decree)));

@@ -46,7 +46,7 @@ impl Drop for Servers {
     }
 }
 
-/// Which of the two could not be opened.
+/// Which server could not be opened: the local socket or the learn port.
 #[derive(Debug)]
 pub(crate) enum ServerFailure {
     Socket(io::Error),
@@ -88,7 +88,8 @@ impl Servers {
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
             _local: local.transpose().map_err(ServerFailure::Socket)?,
-            // Closing the socket waits for its requests, and these for a loop that will not start.
+            // On failure, close the mailbox. Closing the local socket waits for its requests, which would wait for a loop that never
+            // starts.
             _learn: LearnServer::start_at(
                 settings,
                 Arc::<LearnFiles>::clone(&source),
@@ -113,7 +114,7 @@ struct LearnFiles {
 }
 
 impl LearnFiles {
-    /// The directory may have been renamed [HARD-399].
+    /// Opens a file for sending, even if the member directory has been renamed [HARD-399].
     fn open(&self, path: &std::path::Path) -> Option<File> {
         limits::open_reserved(|| self.files.directory().disk().open_to_send(path)).ok()
     }

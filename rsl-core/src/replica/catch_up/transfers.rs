@@ -50,7 +50,7 @@ impl Failures {
 }
 
 impl Transfers {
-    /// Their threads come from `spawner`, and count in `group`.
+    /// The threads of the transfers come from `spawner`, and belong to `group`.
     pub(crate) fn new(
         shared: &Arc<Shared>,
         files: &Arc<Files>,
@@ -68,8 +68,8 @@ impl Transfers {
         }
     }
 
-    /// Starts a transfer from a learn port: of a member, if it is one, and through a lane, if there are any. The engine gets its
-    /// result in any case.
+    /// Starts a transfer from the learn port `from`. `member` is the member at that address, if any, and `lanes` are faster connections to
+    /// use, if any. The engine always gets the result.
     pub(crate) fn start(
         &mut self,
         fetch: FetchId,
@@ -157,7 +157,7 @@ struct Transfer<'a> {
     shared: &'a Shared,
     fetch: FetchId,
     from: SocketAddrV4,
-    /// The member with this address, if it is one.
+    /// The member at the address `from`, if any.
     member: Option<MemberId>,
     lanes: Option<Arc<dyn Lanes>>,
     canceller: LearnCanceller,
@@ -172,7 +172,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// The engine asks a silent source last the next time [XFER-53].
+    /// Reports a source that has timed out, so that the engine tries it last next time [XFER-53].
     fn note_silence(&self, is_silent: bool) {
         if is_silent {
             self.shared.mailbox.event(Event::SourceSilent(self.fetch));
@@ -219,7 +219,7 @@ impl Transfer<'_> {
                 Ok(None) => break,
                 Err(error) => {
                     self.failed("the stream of votes ended early", &error);
-                    // A log whose first record is damaged is as good as none.
+                    // If the first record of the source's log is damaged, the log counts as empty.
                     empty &= !matches!(error, StreamError::Io(_));
                     break;
                 }

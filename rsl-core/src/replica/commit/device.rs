@@ -19,10 +19,10 @@ pub(crate) trait Device: Send + Sync {
         false
     }
 
-    /// The log begins.
+    /// Called when the log is created.
     fn attach(&self, _: &Arc<Log>) {}
 
-    /// The log is closed, and all its files are synced.
+    /// Called after the log is closed and all its files are synced.
     fn detach(&self, _: &Log) -> io::Result<()> {
         Ok(())
     }
@@ -41,7 +41,7 @@ impl Device for FileDevice {
 /// Writes the log file without a sync, and commits a copy of the records to a journal.
 pub(crate) struct JournalDevice {
     pub(crate) journal: Arc<OpenJournal>,
-    /// Names this run of the replica there.
+    /// Identifies this run of the replica in the journal.
     pub(crate) key: JournalKey,
 }
 

@@ -1,4 +1,4 @@
-//! The log of a running replica: takes batches, has its device make them durable, and tells the loop.
+//! The log of a running replica. It takes batches of records, makes them durable through a `Device`, and then tells the loop.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -16,7 +16,7 @@ use crate::storage::{LogWriteError, LogWriter};
 use crate::threads::Signal;
 use crate::types::Instant;
 
-/// If a write or an execution on the loop's thread takes longer than this, the other thread takes over the turns.
+/// If a write or an execution on the loop's thread takes longer than this, the other thread takes over the loop.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
 /// If two of the last eight writes took longer than this, the second thread does the next write, because its wake-up
 /// then costs little in comparison. A single slow write says nothing about the next one, because every disk has
@@ -44,7 +44,7 @@ struct Write {
 /// The next task of the second thread.
 #[derive(Debug)]
 pub(crate) enum Duty {
-    /// Run the turns, because the thread that ran them is blocked in a write or in the application.
+    /// Take over the loop, because the thread that ran it is blocked in a write or in the application.
     RunTurns,
     /// Call [`Log::write`].
     Write,
@@ -59,13 +59,13 @@ struct State {
     queue: Vec<Batch>,
     /// The start of the current write, on either thread.
     writing: Option<Instant>,
-    /// Whether the loop's thread does this write, so that the turns wait for it.
+    /// Whether the loop's thread does the current write, so that the loop is blocked meanwhile.
     turns_wait: bool,
-    /// Since when the loop's thread executes decrees, while the turns wait for it.
+    /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing: Option<Instant>,
-    /// That has taken too long. Until it ends, the other thread both runs the turns and writes.
+    /// Whether an execution on the loop's thread has taken too long. Until it ends, the other thread runs the loop and also writes.
     is_alone: bool,
-    /// The result of such a write, for the thread that did it.
+    /// The result of a write on the loop's thread, kept for the thread that did the write.
     result: Option<(ThreadId, Result<Written, LogWriteError>)>,
     /// One bit for each recent write, the newest in the lowest place. It is set if the write was slow.
     slow: u8,
@@ -87,12 +87,12 @@ struct Writer {
     space: SpaceCheck,
 }
 
-/// The log. Its own writer is the thread that runs the turns while the disk is fast, and else the second thread.
+/// The log. Unless the device has its own writer, the loop's thread writes while the disk is fast, and the second thread otherwise.
 pub(crate) struct Log {
     state: Mutex<State>,
     /// Wakes the second thread.
     pub(crate) duty: Signal,
-    /// Reports to the end of the replica that a write has finished.
+    /// Signals a finished write to the thread that is ending the replica.
     written: Condvar,
     writer: Mutex<Writer>,
     device: Box<dyn Device>,
@@ -155,7 +155,8 @@ impl Log {
         here
     }
 
-    /// Writes on the loop's thread, and returns the result. `None`: that took so long that the other thread runs the turns now.
+    /// Writes on the loop's thread, and returns the result. Returns `None` if the write took so long that the other thread has taken over
+    /// the loop.
     pub(crate) fn write_here(self: &Arc<Self>) -> Option<Result<Written, LogWriteError>> {
         self.write();
         self.state
@@ -180,7 +181,7 @@ impl Log {
         true
     }
 
-    /// Returns false if the execution took so long that the other thread runs the turns now.
+    /// Returns false if the execution took so long that the other thread has taken over the loop.
     pub(crate) fn end_execution(&self) -> bool {
         let mut state = self.state.lock();
         state.is_alone = false;
@@ -258,7 +259,8 @@ impl Log {
         }));
     }
 
-    /// For the device: what was appended is durable, or has failed. After a failure the replica must not promise anything [PROTO-30].
+    /// The device calls this when the appended records are durable, or the write has failed. After a failure the replica must not promise
+    /// anything [PROTO-30].
     pub(crate) fn tell(&self, durable: Result<(), LogWriteError>) {
         let mut writer = self.writer.lock();
         let has_appended = writer.appended.is_some();
@@ -273,7 +275,7 @@ impl Log {
         let result = appended.map(|appended| self.finish(appended));
         let mut state = self.state.lock();
         if !has_appended {
-            // A device that has failed takes no batch, and the end of the replica must not wait for that.
+            // A failed device takes no more batches, so drop them. Otherwise a stopping replica would wait for them.
             state.queue.clear();
         }
         state.end(self.shared.clock.now());
@@ -290,7 +292,7 @@ impl Log {
         self.written.notify_all();
     }
 
-    /// Does what follows when the records are durable.
+    /// Updates the counters and completes the batches, after their records have become durable.
     fn finish(&self, write: Write) -> Written {
         let took = self.shared.clock.now().since(write.started);
         if write.batches.through().is_some() {
@@ -332,7 +334,7 @@ impl Log {
         limit.into_iter().chain([now + REPORT_INTERVAL]).min()
     }
 
-    /// Waits for the remaining batches; no further one may follow. Returns false if the disk hangs.
+    /// Waits until the remaining batches are written. No batch may be submitted afterwards. Returns false if the disk hangs.
     pub(crate) fn end(&self) -> bool {
         let until = std::time::Instant::now() + LAST_WRITE;
         let mut state = self.state.lock();
@@ -346,13 +348,14 @@ impl Log {
         true
     }
 
-    /// Releases the space that was preallocated after the records, and leaves the directory so that the next start needs nothing else.
+    /// Releases the space that was preallocated after the records, and detaches the device, so that the replica can restart from its
+    /// directory alone.
     pub(crate) fn close(&self) {
         let mut writer = self.writer.lock();
         if !std::mem::replace(&mut writer.is_closed, true)
             && let Err(error) = writer.files.close().and_then(|()| self.device.detach(self))
         {
-            // Every record is durable in the log or in the journal, and a restart truncates the rest as well.
+            // Every record is durable in the log or in the journal, and the replica also truncates the unused space when it restarts.
             tracing::warn!(%error, "cannot close the log in order: the next start completes it");
         }
     }

@@ -69,7 +69,7 @@ impl Driver {
             Action::Resolve if self.shared.config.legacy_main_thread => {
                 self.callback_task(CallbackTask::Resolve)
             }
-            // The resolver's own thread has begun with the new peers.
+            // The resolver thread has already begun to look up the new peers.
             Action::Resolve => {}
             Action::ReadIndex(last, decree) => {
                 self.shared.reads.found(last, decree);
@@ -116,13 +116,13 @@ impl Driver {
             && let Some(asker) = self.callers.learn_queries.remove(&connection)
         {
             match message.encode_announcing(self.announcement.as_ref()) {
-                // The caller may have given up.
+                // A failed send is ignored, because the caller may have stopped waiting.
                 Ok(bytes) => drop(asker.send(bytes)),
                 Err(error) => tracing::error!(%error, "a status cannot be encoded"),
             }
             return;
         }
-        // No disk is involved in a read, so sleeping and waking would take most of its time.
+        // Prepare for a quick reply. A read involves no disk, so sleeping and waking would take most of its time.
         if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
             self.net.expect_message();
         }
@@ -154,7 +154,8 @@ impl Driver {
         }
     }
 
-    /// Has the callback thread deliver the notifications up to this one. Whoever ends the replica delivers those of its end.
+    /// Tells the callback thread to deliver the notifications up to number `last`. After the loop has ended, the thread that ends the
+    /// replica delivers them instead.
     fn notify(&self, last: Option<u64>) {
         if let Some(last) = last.filter(|_| !self.has_ended) {
             self.callback_task(CallbackTask::Notify(last));

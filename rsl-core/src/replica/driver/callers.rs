@@ -1,4 +1,4 @@
-//! The threads that wait for an answer which the engine gives as an effect.
+//! The callers on other threads that wait for an answer from the engine.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -12,7 +12,7 @@ use crate::replica::shared::{Ending, Refused};
 pub(super) struct Callers {
     /// Status queries from the learn port that this turn must answer.
     pub(super) learn_queries: BTreeMap<ConnectionId, Sender<Bytes>>,
-    /// The callers of a change that wait for what its new members have to be told.
+    /// The callers that are changing the members, and wait for the messages that allow the new members to vote.
     pub(super) introductions: Vec<Sender<Vec<(crate::types::MemberId, crate::wire::Message)>>>,
     bootstraps: BTreeMap<u64, Sender<Result<(), Refused>>>,
     last_bootstrap: u64,
@@ -29,7 +29,7 @@ impl Callers {
 
     pub(super) fn end_bootstrap(&mut self, token: &BootstrapToken, result: BootstrapResult) {
         if let Some(done) = self.bootstraps.remove(&token.0) {
-            // The caller may have given up.
+            // A failed send is ignored, because the caller may have stopped waiting.
             let _ = done.send(match result {
                 BootstrapResult::Success => Ok(()),
                 BootstrapResult::InvalidParameter => Err(Refused::InvalidParameter),

@@ -12,14 +12,14 @@ use crate::engine::{Role, StopReason};
 use crate::runtime::Membership;
 use crate::threads::event_loop::{Client, Turn};
 
-/// A turn that leaves work is followed by another at once, while the replica's state is in the processor's cache.
+/// The most turns that a replica with work left gets in a row. They follow at once, while its state is in the processor's cache.
 const TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
 pub(super) struct HostedLoop {
-    /// `None` after the end: this keeps the directory locked, and the replica may start again at once.
+    /// Set to `None` when the replica ends, because the value keeps the directory locked, and the replica may start again at once.
     threads: Option<Arc<LoopThreads>>,
-    /// Counts as the thread that the replica has otherwise.
+    /// Represents this loop in the replica's thread group, as a dedicated loop thread would.
     membership: Option<Membership>,
 }
 
@@ -79,7 +79,8 @@ impl Client for HostedLoop {
                 break timeout;
             }
         };
-        // Heartbeats may come together. Elections must not: their times are random, so that one candidate is first.
+        // A primary's timers may be rounded, so that heartbeats are batched. Election timers must stay random, so that one candidate is
+        // first.
         if driver.node.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
     }
 

@@ -1,5 +1,5 @@
-//! The two threads of a replica's loop. One runs the turns and usually writes the log itself. The other one helps
-//! when the disk is slow or hangs.
+//! The two threads of a replica's loop. One runs the loop's turns (iterations) and usually writes the log itself. The other one helps when
+//! the disk is slow or hangs.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -40,7 +40,8 @@ impl LoopThreads {
         servers: Servers,
         own: Option<Counted>,
     ) -> Arc<Self> {
-        // On a shared thread nobody could take over, and other replicas would wait.
+        // Execute on the loop only with dedicated threads. On a shared thread, no second thread could take over, and other replicas would
+        // wait.
         driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
         let (shared, servers) = (Arc::clone(&driver.shared), Mutex::new(Some(servers)));
         Arc::new(LoopThreads {
@@ -57,7 +58,7 @@ impl LoopThreads {
     /// Starts the loop: on the event loop of `place`, or on two threads of its own.
     pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, place: Option<Place>) -> io::Result<()> {
         let runtime = &self.shared.runtime.0;
-        // A panic handler must not keep the threads' state alive after they have ended, because it holds the directory.
+        // A panic handler must not keep the threads' state alive after they have ended, because that state keeps the directory locked.
         let panicked = |runs_turns| {
             let threads = Arc::downgrade(self);
             move |text| {
@@ -123,8 +124,8 @@ impl LoopThreads {
         }
     }
 
-    /// Writes the log until the replica ends, which returns true, or until the thread has something else to do: to run the
-    /// turns, or, as a task, to wait.
+    /// Writes the log, and returns true when the replica ends. Returns false if this thread must take over the loop, or if it is a worker
+    /// task with nothing to write.
     fn write_log(&self) -> bool {
         let _span = self.shared.span.enter();
         loop {
@@ -165,7 +166,8 @@ impl LoopThreads {
             if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
                 continue;
             }
-            // The clients of a primary must not wait for the write of the next vote. A secondary acknowledges first.
+            // On a primary, the execution thread applies the decrees, so that clients do not wait for the next log write. A secondary
+            // writes and acknowledges first.
             if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
                 self.shared.execution.changed.notify_one();
             }
@@ -195,7 +197,7 @@ impl LoopThreads {
         drop(self.servers.lock().take());
     }
 
-    /// Handles a panic of this thread. `began` tells whether it was the one that started with the turns.
+    /// Handles a panic of this thread. `began` tells whether this thread ran the loop at the start.
     fn panicked(&self, began: bool, text: String) {
         let reason = StopReason::Panicked(text);
         let runs_turns = self.turning.lock().map_or(began, |turning| turning == thread::current().id());

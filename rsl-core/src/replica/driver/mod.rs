@@ -1,4 +1,5 @@
-//! The loop: runs the turns of the node, and connects it to the network, the log and the other threads.
+//! The main loop of a replica. It drives the node, one turn (iteration) at a time, and connects it to the network, the log and the other
+//! threads.
 
 mod actions;
 mod callers;
@@ -41,12 +42,12 @@ pub(crate) struct Driver {
     callback_tasks: CallbackTasks,
     members: Members,
     callers: Callers,
-    /// For the answers on the learn port.
+    /// What this replica announces about itself in its status answers on the learn port.
     announcement: Option<Announcement>,
     /// What the node has asked for, and what the network has reported for its next turn.
     actions: Vec<Action>,
     events: Vec<NetEvent>,
-    /// Whether the thread of the loop executes decrees, and whether the order has jobs that no thread was woken for.
+    /// Whether the thread of the loop executes decrees, and whether work is queued for execution without a thread having been woken.
     applies_here: bool,
     has_unapplied: bool,
     paused: bool,
@@ -55,7 +56,7 @@ pub(crate) struct Driver {
     ending: Option<StopReason>,
 }
 
-/// What a start has made for the loop.
+/// The parts of the loop that are created while the replica starts.
 pub(crate) struct Parts {
     pub(crate) node: AnyNode,
     pub(crate) actions: Vec<Action>,
@@ -122,7 +123,7 @@ impl Driver {
         match self.net.wait(self.timeout(wake_at)) {
             Ok(()) => {
                 if self.is_paused() {
-                    // Messages that arrive would end every wait at once.
+                    // A paused loop leaves messages unread, so every wait would end at once without this sleep.
                     std::thread::sleep(PAUSED);
                 }
                 self.turn()
@@ -224,7 +225,7 @@ impl Driver {
                 drop(primary);
                 return self.give(NodeEvent::Resolved(member, port));
             }
-            // The caller may have given up.
+            // A failed send is ignored, because the caller may have stopped waiting.
             LoopMessage::Status(asker) => drop(asker.send(self.node.status())),
             LoopMessage::Health(asker) => drop(asker.send(self.health())),
             LoopMessage::Metrics(asker) => {
@@ -277,7 +278,7 @@ impl Driver {
         links
     }
 
-    /// What only the loop knows of the metrics.
+    /// Collects the metrics that only the loop knows.
     fn reading(&self) -> LoopReading {
         let (status, now) = (self.node.status(), self.shared.clock.now());
         let execution_lag = self.node.execution_lag(now);

@@ -14,17 +14,19 @@ use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Un
 use crate::storage::{Disk, OsDisk, ToolDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
-/// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. Only its owner
-/// can read a new backup. One that replaces a file keeps its owner, and its permissions unless they let everybody in. A symbolic link
-/// is followed. Returns the decree of the state.
+/// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. Only its owner can
+/// read a new backup. A backup that replaces a file keeps that file's owner. It also keeps the permissions, unless they give everybody
+/// access. A symbolic link is followed. Returns the decree of the state.
 ///
 /// # Errors
-/// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An earlier backup stays then.
+/// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An earlier backup is then left
+/// unchanged.
 pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree> {
     replace_backup(path, |file| file.write_checkpoint(checkpoint))
 }
 
-/// Like [`write_backup`], for the state after `decree` that `state` writes, in the configuration with this number and these members.
+/// Like [`write_backup`], but the function `state` writes the state after `decree`. `number` and `members` are the configuration of that
+/// state.
 ///
 /// # Errors
 /// Like [`write_backup`].
@@ -39,7 +41,7 @@ pub fn write_state_backup(
 /// Whether a backup may be written to `path`, so that a command can refuse before it takes a checkpoint.
 ///
 /// # Errors
-/// When `path` is no regular file, or is one of a replica.
+/// When `path` is not a regular file, or belongs to a replica.
 pub fn check_backup_path(path: &Path) -> io::Result<()> {
     target(path).map(drop)
 }
@@ -88,7 +90,7 @@ pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Resul
 /// same identity, unless their tokens differ.
 ///
 /// # Errors
-/// The same.
+/// Like [`restore_directory`].
 pub fn restore_with_token(
     backup: &Path,
     own: &Path,
@@ -100,7 +102,8 @@ pub fn restore_with_token(
     fill_privately(own, |own| tools::restore_with_token(&disk, backup, own, members, token))
 }
 
-/// Has `fill` make a member directory, and closes it to other users. If `own` is a symbolic link, only its present target is used.
+/// Calls `fill` to create a member directory, and makes the directory inaccessible to other users. If `own` is a symbolic link, only its
+/// present target is used.
 fn fill_privately(
     own: &Path,
     fill: impl FnOnce(&Path) -> Result<SetId, BackupError>,
@@ -110,16 +113,16 @@ fn fill_privately(
     fill(own).inspect(|_| make_private(own))
 }
 
-/// Finds the cut in the logs of the member directory `logs`, which continue a backup. Only reads.
+/// Finds the point at which a restore stops, in the logs that continue a backup. `logs` is their member directory. Changes no file.
 ///
 /// # Errors
-/// When the backup is damaged, or the logs do not lead from it to the cut.
+/// When the backup is damaged, or the logs do not lead from the backup to the restore point.
 pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<RestorePoint, BackupError> {
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
     RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
 }
 
-/// Like [`restore_with_token`], for the member `id` of a set that has the history up to a cut.
+/// Like [`restore_with_token`], for the member `id` of a set whose history ends at `point`.
 ///
 /// # Errors
 /// When the directory has files already, `id` is not among the members, or the logs have changed.

@@ -37,7 +37,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         Copying { scope, fetch, attempts, threads: Vec::new(), begun }
     }
 
-    /// Returns the result of an attempt that has ended, or waits for a moment. `sources` names those of a new round.
+    /// Returns the result of an attempt that has ended, or waits for a moment. `sources` returns the sources for a new round of attempts.
     pub fn poll(&mut self, sources: impl FnOnce() -> Vec<S>) -> Option<(S, io::Result<T>)> {
         if let Some(at) = self.threads.iter().position(|(_, thread)| thread.is_finished()) {
             let (source, thread) = self.threads.remove(at);
@@ -46,7 +46,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         }
         if let Some((source, watch)) = self.attempts.poll(Instant(0) + self.begun.elapsed(), sources) {
             let (fetch, span, own) = (self.fetch, tracing::Span::current(), Arc::clone(&watch));
-            // A copy ends its attempt only when it is taken. Until then no further source is asked.
+            // A successful attempt stays open until `poll` returns its result, so that no further source is asked meanwhile.
             let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());
             match thread::Builder::new().name("rsl transfer".to_owned()).spawn_scoped(self.scope, attempt) {
                 Ok(thread) => self.threads.push((source, thread)),
@@ -60,7 +60,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         None
     }
 
-    /// For how long no state has moved.
+    /// How long no attempt has made progress.
     #[must_use]
     pub fn standstill(&self) -> Duration {
         self.attempts.standstill(Instant(0) + self.begun.elapsed())

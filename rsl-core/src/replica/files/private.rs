@@ -1,4 +1,4 @@
-//! Keeps copies of a state from the other users of the machine. On Windows, a new file has the permissions of its directory.
+//! Protects copies of a state from the other users of the machine. On Windows, a new file has the permissions of its directory.
 //!
 //! As in [`ToolDisk`], owners and permissions are changed through open files, because another user may put a link in the place of a name.
 
@@ -15,14 +15,14 @@ use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsD
 /// who has opened it while it was empty could read it later.
 #[derive(Debug)]
 pub enum PrivateDisk {
-    /// For the one new file of a backup, which belongs to this process. It stays open here, so that its name is used only once.
+    /// For the one new file of a backup, which belongs to this process. The file is kept open, so that it is opened by name only once.
     ForBackup(OnceLock<fs::File>),
     /// The same as [`ToolDisk::Private`].
     ForMembers,
 }
 
 impl PrivateDisk {
-    /// The file of a backup, which has been created.
+    /// Returns another handle of the backup file, which must have been created already.
     pub(super) fn reopen(&self) -> io::Result<fs::File> {
         match self {
             PrivateDisk::ForBackup(kept) => kept.get().ok_or(io::ErrorKind::NotFound)?.try_clone(),
@@ -101,14 +101,14 @@ pub(crate) fn warn_if_public(directory: &Path) {
     let _ = directory;
 }
 
-/// Closes a member directory to other users, so that the files which its replica writes later are private too.
+/// Makes a member directory inaccessible to other users, so that the files which its replica writes later are private too.
 pub fn make_private(directory: &Path) {
     #[cfg(unix)]
     let closed =
         open_directory(directory).and_then(|open| open.set_permissions(fs::Permissions::from_mode(0o700)));
     #[cfg(not(unix))]
     let closed = io::Result::Ok(());
-    // The root of a volume may belong to somebody else, who has decided who enters it.
+    // A failure is only a warning: the directory may be the root of a volume, whose owner has decided who may access it.
     if let Err(error) = closed {
         tracing::warn!(%error, directory = %directory.display(), "the directory keeps its permissions");
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::node::files::Timer;
 
-/// Counts from the given moment.
+/// Measures the time since the given instant.
 #[derive(Debug)]
 pub(crate) struct SystemTimer(pub(crate) Instant);
 

@@ -21,17 +21,17 @@ const WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Compares the actual addresses of members with the addresses that their peers use.
 #[derive(Debug, Default)]
 pub(crate) struct AddressCheck {
-    /// For each peer that was heard from another address than its own: the first and the last time.
+    /// For each peer whose messages came from an unexpected address: when the first and the last such message arrived.
     elsewhere: BTreeMap<MemberId, (Instant, Instant)>,
     peers: LogLimit<MemberId>,
     own: LogLimit,
-    /// When peers began to answer this replica while none connects to it.
+    /// Since when peers have been answering this replica without any of them connecting to it.
     since: Option<Instant>,
 }
 
 impl AddressCheck {
-    /// Handles messages that came under these ids from other addresses than those of the peers. Has the names of
-    /// these peers resolved, and reports the peers whose address stays different.
+    /// Handles the peers in `elsewhere`, whose messages came from unexpected addresses. Asks the resolver to look up their names, and
+    /// reports the peers whose address stays different.
     pub(crate) fn heard(
         &mut self,
         now: Instant,

@@ -13,12 +13,12 @@ use crate::types::{Configuration, Instant, MemberId, Node};
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
-    /// This replica is known by its name alone. It then has to tell the members that it invites where that leads, if its connections do
-    /// not show that, and to call from there, if it listens on all addresses.
+    /// These two flags are for a replica that is configured by host name only. It announces its address to the members that it invites, if
+    /// its connections do not show that address. It connects from that address, if it listens on all addresses.
     announces_address: bool,
     chooses_source: bool,
     own_ip: Option<Ipv4Addr>,
-    /// The one that the engine reported last.
+    /// The configuration that the engine reported last.
     configuration: Configuration,
     resolver: Arc<Resolver>,
     address_check: AddressCheck,
@@ -47,7 +47,7 @@ impl Members {
         self.resolver.inherit(&configuration.members.nodes)
     }
 
-    /// The number of members beside this replica.
+    /// The number of members other than this replica.
     pub(crate) fn others(&self) -> usize {
         self.configuration.members.nodes.len().saturating_sub(1)
     }
@@ -58,7 +58,8 @@ impl Members {
         Some(if member == self.own.id { self.own.clone() } else { self.resolver.node(configured) })
     }
 
-    /// Gives the network its peers, and has them resolved. With `holds_back`, the callback thread makes the first look-ups.
+    /// Gives the network its peers, and asks the resolver for their addresses. With `holds_back`, the callback thread makes the first
+    /// look-ups.
     pub(crate) fn enter(&mut self, configuration: Configuration, net: &mut PacketService, holds_back: bool) {
         let peers: Vec<Node> =
             configuration.members.nodes.iter().filter(|node| node.id != self.own.id).cloned().collect();
@@ -83,7 +84,7 @@ impl Members {
         events: &mut Vec<NetEvent>,
     ) -> bool {
         if node.id == self.own.id {
-            // The stand-in of an IPv6 address means nothing to others.
+            // An IPv6 address is not announced, because its IPv4 stand-in is valid only in this process.
             self.own_ip = Some(node.ip).filter(|ip| self.announces_address && real_ip(*ip).is_ipv4());
             if self.chooses_source {
                 net.set_own_addresses(now, self.resolver.addresses(node.id), events);
@@ -95,7 +96,7 @@ impl Members {
         true
     }
 
-    /// Has a peer resolved again that does not answer.
+    /// Asks the resolver to look up an unreachable peer again.
     pub(crate) fn unreachable(&self, member: MemberId, net: &mut PacketService) {
         let Some(node) = net.node(member).cloned() else { return };
         if net.take_answered(member) { self.resolver.confirm(node) } else { self.resolver.want(node) }

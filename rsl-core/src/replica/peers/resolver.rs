@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two look-ups of the name of a peer that also has an address. The peer's messages and
 /// failures both cause look-ups.
 const NAME_PAUSE: Duration = Duration::from_secs(2);
-/// The shortest time for which an address is tried. A peer that is down refuses each one at once.
+/// The shortest time for which an address is tried. A peer that is down refuses connections at each of its addresses at once.
 const SHORTEST_USE: Duration = Duration::from_millis(500);
 
 /// What was found last for each peer: its configured entry, the application's answer, and the addresses.
@@ -33,7 +33,7 @@ pub(crate) struct Resolver {
     state: Mutex<State>,
     kept: Addresses,
     pub(crate) changed: Signal,
-    /// Two threads look peers up. The application gets one call at a time.
+    /// Two threads look up peers. This lock ensures that the application gets one call at a time.
     pub(crate) turn: Mutex<Option<Box<LookUps>>>,
 }
 
@@ -68,7 +68,7 @@ struct Wanted {
 enum Cause {
     /// A configuration begins. That is no reason to give up the address in use.
     Configured,
-    /// A connection has ended on which the peer had answered. That is no reason either.
+    /// The peer had answered on a connection that has now closed. That is no reason to give up the address in use.
     Closed,
     /// The address in use does not answer.
     Unreachable,
@@ -83,13 +83,13 @@ pub(crate) struct Found {
     configured: Ipv4Addr,
     /// The address in use.
     ip: Ipv4Addr,
-    /// Whether no other address counts.
+    /// Whether `ip` is the only address that may be used.
     is_decided: bool,
-    /// When it has replaced another one.
+    /// When `ip` last replaced another address.
     changed_at: Option<Instant>,
-    /// The addresses of its name, as far as they are known.
+    /// The addresses of the peer's host name, as far as they are known.
     named: Vec<Ipv4Addr>,
-    /// When the name was last looked up beside the application's answer.
+    /// When the name was last looked up in addition to the application's answer.
     named_at: Option<Instant>,
 }
 
@@ -98,7 +98,8 @@ impl Resolver {
         Resolver { kept: Addresses::clone(kept), ..Resolver::default() }
     }
 
-    /// The peers whose address only an earlier run in this process has found. It serves until a look-up gives a better one.
+    /// Takes over the addresses that were found before a restart in place, and returns those peers. Such an address is used until a look-up
+    /// finds a better one.
     pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
         let (mut state, mut kept) = (self.state.lock(), self.kept.lock());
         kept.retain(|_, (entry, ..)| members.iter().any(|node| node.voting(true) == entry.voting(true)));
@@ -115,7 +116,7 @@ impl Resolver {
     /// every second until it succeeds.
     pub(crate) fn want(&self, node: Node) {
         let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
-        // The network reports it again a second later, if the new address has not begun to work by then.
+        // A new address gets time to work. If it still fails, the network reports the peer again a second later.
         if changed_at.is_none_or(|at| at.elapsed() >= SHORTEST_USE) {
             self.put(node, Cause::Unreachable);
         }
@@ -158,7 +159,7 @@ impl Resolver {
         self.changed.notify_one();
     }
 
-    /// Resolves the peers of a configuration. Forgets all others, and what was found for an entry with another address.
+    /// Resolves the peers of a configuration. Forgets all other peers, and the results for peers whose configured address has changed.
     pub(crate) fn set_peers(&self, peers: &[Node]) {
         let mut state = self.state.lock();
         state.wanted.clear();
@@ -188,7 +189,7 @@ impl Resolver {
         self.changed.notify_one();
     }
 
-    /// The resolver thread. A task returns false when it has to wait.
+    /// The resolver thread. On a shared worker thread, it returns false instead of waiting.
     pub(crate) fn run(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) -> bool {
         loop {
             let (node, cause) = match self.next() {
@@ -205,13 +206,13 @@ impl Resolver {
         self.state.lock().held += 1;
     }
 
-    /// Makes the look-ups that are due on this thread. The resolver thread then tries again where they have failed.
+    /// Performs the due look-ups on the calling thread. The resolver thread then retries those that have failed.
     pub(crate) fn resolve_due(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) {
         let now = Instant::now();
         let is_due = |wanted: &&Wanted| wanted.at <= now;
         let due = |wanted: &Wanted| (wanted.at, wanted.node.clone(), wanted.cause);
         let mut due: Vec<_> = self.state.lock().wanted.values().filter(is_due).map(due).collect();
-        // They were wanted in the order of the set.
+        // The look-ups were requested in the order of the member list, and sorting by time restores that order.
         due.sort_by_key(|(at, ..)| *at);
         for (_, node, cause) in due {
             self.look_up(machine, mailbox, &node, cause);
@@ -281,7 +282,7 @@ impl Resolver {
         let mut found = last.filter(|last| !last.is_decided).unwrap_or_else(first);
         let has_whole_name = is_by_name && looked_up.contains(&resolved.ip);
         if is_by_name {
-            // An application with a directory of its own names one address.
+            // An application that uses its own name service returns only one address.
             found.named = if has_whole_name { looked_up } else { vec![resolved.ip] };
         }
         let needs_name = match cause {
@@ -349,7 +350,7 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
     let chosen = match cause {
         Cause::Seen(seen) if all.contains(&seen) => Some(seen),
         _ if !all.contains(&used) => all.first().copied(),
-        // By their numbers, because a name server may give them in another order each time.
+        // Try the addresses in numerical order, because a name server may list them in a different order each time.
         Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
         // An address that neither the configuration nor the name confirms is never used.
         Cause::Seen(_) | Cause::Configured | Cause::Closed => None,

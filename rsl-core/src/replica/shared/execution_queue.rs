@@ -1,4 +1,4 @@
-//! Makes the threads that call the application wait for the node's order of execution, and wakes them.
+//! Lets the execution thread and the callback thread wait for work from the node's `ExecutionOrder`, and wakes them.
 
 use std::sync::Arc;
 
@@ -19,15 +19,15 @@ impl ExecutionQueue {
         ExecutionQueue { state: Arc::clone(state), changed: Signal::default(), due: Signal::default() }
     }
 
-    /// Changes the order, and wakes the execution thread.
+    /// Changes the `ExecutionOrder`, and wakes the execution thread.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut ExecutionOrder, &NodeState) -> T) -> T {
         let result = change(&mut self.state.order.lock(), &self.state);
         self.changed.notify_one();
         result
     }
 
-    /// For the callback thread: waits until notifications are due, and has them delivered, up to that with the number `last`. A task
-    /// returns false when it has to wait.
+    /// For the callback thread: waits until notifications are due, and passes them to `deliver`, up to number `last`. On a shared worker
+    /// thread, it returns false instead of waiting.
     pub(crate) fn deliver(&self, last: u64, mut deliver: impl FnMut(Vec<Notification>)) -> bool {
         let mut order = self.state.order.lock();
         while !order.is_delivered(last) {
@@ -49,7 +49,7 @@ impl ExecutionQueue {
         self.due.notify_one();
     }
 
-    /// Waits until something is due. Only a task gets [`Due::Nothing`].
+    /// Waits until something is due. Only a worker task, which must not block, gets [`Due::Nothing`].
     pub(crate) fn next(&self) -> Due {
         let mut order = self.state.order.lock();
         loop {

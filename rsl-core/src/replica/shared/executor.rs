@@ -20,8 +20,8 @@ impl Shared {
         self.name_of(&file)
     }
 
-    /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless
-    /// that leads elsewhere by now, or the directory has moved [HARD-399].
+    /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless that
+    /// path now leads elsewhere, or the directory has moved [HARD-399].
     pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
         let (given, own) = (&self.given_dir, self.config.working_dir());
         let held = self.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));

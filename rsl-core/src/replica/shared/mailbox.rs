@@ -33,7 +33,7 @@ pub(crate) enum LoopMessage {
     Metrics(Sender<Box<LoopReading>>),
     /// A request for what `rsl check` compares.
     Findings(Sender<Box<Findings>>),
-    /// An operator's order for the service, and the channel for its refusal.
+    /// An operator's command for the service, and the channel for the result.
     Order(Order, Sender<Result<(), String>>),
     /// A StatusQuery on the learn port [XFER-6].
     LearnQuery {
@@ -41,14 +41,14 @@ pub(crate) enum LoopMessage {
         from: Origin,
         /// The query.
         message: Message,
-        /// The channel for the encoded answer. If it is dropped, there is none.
+        /// The channel for the encoded answer. If it is dropped, the query gets no answer.
         answer: Sender<Bytes>,
     },
     /// The resolver has found an address.
     Resolved(Node),
     /// Writing the identity file has ended.
     Identity(std::io::Result<()>),
-    /// The result of a look at the files.
+    /// The result of a check of the member directory.
     DirectoryChecked(Option<Box<crate::node::files::DirectoryCheck>>),
     /// Adopt a first member set [PROTO-159].
     Bootstrap {
@@ -59,27 +59,28 @@ pub(crate) enum LoopMessage {
         /// The channel for the result. If it is dropped, the replica has ended.
         done: Sender<Result<(), Refused>>,
     },
-    /// A request for the learn ports from which a state can be copied, that of the primary last.
+    /// A request for the learn ports from which a state can be copied. The primary's port comes last.
     Sources(Sender<Vec<std::net::SocketAddrV4>>),
-    /// Proposed members with their answers, and the channel for those that would not take part.
+    /// The proposed members with their status answers, and a channel that returns the members that would not participate.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
-    /// The channel for what the new directories among them have to be told, once that is known.
+    /// A request for the messages that allow proposed members with new directories to vote. It is answered once the messages are known.
     Introductions(Sender<Vec<(MemberId, Message)>>),
-    /// The edit of a wish, whether it is forced, and the channel for the members that have to answer first.
+    /// A requested change of the members, whether it is forced, and a channel that returns the members to query first.
     Questions(
         crate::wire::admin::Edit,
         bool,
         Sender<Result<crate::node::Change, crate::node::ChangeRefused>>,
     ),
-    /// An operator wants other members.
+    /// An operator requests a change of the members.
     Wish(crate::node::Wish),
-    /// A request for the wanted members.
+    /// A request for the target of the current change of the members.
     Wanted(Sender<crate::wire::admin::Wanted>),
     /// Copy a checkpoint for the application [XFER-26].
     CopyState {
         /// StateCopied returns this cookie.
         cookie: Cookie,
-        /// Gets the copy, and starts its thread. If it is dropped, the replica has ended. `None`: the callback thread starts it.
+        /// The channel to the caller, which starts the thread of the copy. If the channel is dropped, the replica has ended. With `None`,
+        /// the callback thread starts the copy.
         caller: Option<Sender<StartCopy>>,
     },
     /// Pause or resume the handling of messages and timers [PROTO-171].
@@ -88,7 +89,7 @@ pub(crate) enum LoopMessage {
     Logged(Result<Written, LogWriteError>),
     /// End the replica.
     Stop(StopReason),
-    /// End the replica for a caller that waits, and makes the last callbacks itself.
+    /// End the replica. The caller waits, and runs the last callbacks on its own thread.
     Unload(Sender<Ending>),
 }
 
@@ -97,7 +98,7 @@ pub(crate) type StartCopy = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
 /// What is left to do when the loop has ended.
 pub(crate) struct Ending {
-    /// The callback thread, which has to end first if another thread finishes.
+    /// The callback thread, which has to end first if another thread calls `finish`.
     pub(crate) callbacks: ThreadGroup,
     /// Makes the last callbacks.
     pub(crate) finish: Box<dyn FnOnce() + Send>,

@@ -19,9 +19,9 @@ use crate::settings::forms::address_of;
 use crate::storage::{Disk as _, OsDisk};
 use crate::types::{Decree, MemberId, Node, SetId};
 
-/// The longest time that a reading waits for the loops of all replicas.
+/// How long the collection of metrics waits for the loops of all replicas.
 const READING_TIMEOUT: Duration = Duration::from_secs(1);
-/// While a write to the log takes longer than this, nothing else asks the disk.
+/// If the current log write has taken this long, the metrics do not query the disk for its free space.
 const HANGS: Duration = Duration::from_secs(1);
 
 /// The replicas that were started on a runtime and still have a handle.
@@ -56,7 +56,7 @@ pub(crate) struct Reading {
     pub(crate) writing_for: Duration,
     /// For how long the loop has not answered.
     pub(crate) silent_for: Duration,
-    /// For how long decrees have waited and the application has finished none, if that is a fault.
+    /// How long decrees have been waiting without the application finishing any. Zero if such a delay is allowed.
     pub(crate) execution_stands_for: Duration,
     /// For how long the present callback has kept all other calls of the C ABI waiting.
     pub(crate) completing_for: Duration,
@@ -65,20 +65,20 @@ pub(crate) struct Reading {
     pub(crate) of_loop: Option<Box<LoopReading>>,
 }
 
-/// The part that only the loop knows.
+/// The metrics that only the loop knows.
 #[derive(Debug)]
 pub(crate) struct LoopReading {
     pub(crate) status: Status,
     pub(crate) is_pipelining: bool,
     /// Why the replica does not take part, or is far behind.
     pub(crate) unready: Option<String>,
-    /// It has executed other requests than another member, and no majority agrees with it.
+    /// Whether this replica has executed other requests than another member, and no majority agrees with it.
     pub(crate) differs: bool,
-    /// Of a `Replicated`.
+    /// The status of the service, if the application is a `Replicated`.
     pub(crate) service: Option<crate::node::ServiceStatus>,
     /// Files that a restart needs were deleted.
     pub(crate) has_lost_files: bool,
-    /// The configuration records other wanted members.
+    /// Whether the configuration records a change of the members that has not finished.
     pub(crate) has_unfinished_change: bool,
     /// For how long the oldest chosen decree has waited for the end of its execution.
     pub(crate) execution_lag: Duration,
@@ -86,7 +86,7 @@ pub(crate) struct LoopReading {
     /// On a primary: whether each peer acknowledges its votes.
     pub(crate) acknowledging: Vec<(MemberId, bool)>,
     pub(crate) net: NetStats,
-    /// The connections whose packets take a lane.
+    /// The number of connections that send their packets over a lane, which is a faster path such as RDMA.
     pub(crate) lanes: u64,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) tls: Tls,
@@ -100,7 +100,7 @@ impl Replicas {
         replicas.push(Registered { node: Arc::clone(node), current: Arc::downgrade(current) });
     }
 
-    /// Their current runs, in the order of their addresses.
+    /// The current run of each replica, sorted by address.
     fn runs(&self) -> Vec<(Arc<Node>, Arc<Shared>)> {
         let run =
             |replica: &Registered| Some((Arc::clone(&replica.node), replica.current.upgrade()?.load_full()));
@@ -109,7 +109,7 @@ impl Replicas {
         runs
     }
 
-    /// Asks those to end that have not. Returns their names.
+    /// Asks all running replicas to end. Returns their names.
     pub(crate) fn unload_all(&self) -> Vec<String> {
         let mut runs = self.runs();
         runs.retain(|(_, shared)| shared.can_stop() && !matches!(shared.life(), Life::Ended { .. }));
@@ -119,12 +119,12 @@ impl Replicas {
         runs.iter().map(|(node, _)| format!("replica {} at {}", node.id, address_of(node))).collect()
     }
 
-    /// Reads them all. Waits at most a second for their loops.
+    /// Reads the state of all replicas. Waits at most a second for their loops.
     pub(crate) fn read(&self) -> Vec<Reading> {
         self.read_within(READING_TIMEOUT)
     }
 
-    /// Without the part of a loop that does not answer in time.
+    /// Reads the state of all replicas. If a loop does not answer within `patience`, its metrics are left out.
     pub(crate) fn read_within(&self, patience: Duration) -> Vec<Reading> {
         Replicas::read_runs(self.runs(), patience)
     }
@@ -188,7 +188,8 @@ impl Reading {
     }
 }
 
-/// A save or a copy of the state may take any time, and so may the callbacks of a service without `watch_execution`.
+/// How long execution has been stalled. Returns zero while the state is saved or copied, and without `watch_execution`, because those cases
+/// have no time limit.
 fn execution_stands_for(shared: &Shared, totals: &Totals) -> Duration {
     let progress = &shared.progress;
     let is_excused = !shared.config.watch_execution || progress.is_saving() || progress.lacks_state();

@@ -19,7 +19,7 @@ use crate::types::Decree;
 /// The assumed overhead of a queued read. It makes the limit also hold for very many tiny reads.
 const OVERHEAD: u64 = 128;
 
-/// What happens when the state is new enough, or the time is over.
+/// How a read is answered when the state is new enough, or when the read times out.
 pub(crate) enum Answer {
     /// A callback of the application.
     Callback { payload: Bytes, cookie: Cookie },
@@ -68,7 +68,7 @@ struct Queue {
     /// The size of all reads in the queue.
     bytes: u64,
     next: u64,
-    /// When a reader thread looks for late reads next, if it waits.
+    /// When a waiting reader thread next wakes to check for expired reads.
     wakes_at: Option<Instant>,
     closed: bool,
 }
@@ -79,7 +79,7 @@ impl Queue {
         self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
-    /// Takes a read whose time is over.
+    /// Removes and returns a read whose deadline has passed.
     fn take_late(&mut self) -> Option<Read> {
         let first = self.deadlines.first_entry().filter(|first| first.key().0 <= Instant::now())?;
         let ((_, number), at) = first.remove_entry();
@@ -135,13 +135,13 @@ impl FastReads {
             smallest: AtomicU64::new(u64::MAX),
             threshold: config.fast_read_threshold().into(),
             queue_limit: queue_limit.as_bytes(),
-            // A read is never sent, so legacy takes one above the message limit.
+            // A read is never sent over the network, so the legacy library accepts reads above the message limit.
             max_len: queue_limit.as_bytes().max(config.packet_limit()),
             progress,
         }
     }
 
-    /// Refuses a read that is empty or too large in every state [HARD-312].
+    /// Refuses a read that is empty or too large, whatever state the replica is in [HARD-312].
     pub(crate) fn check_len(&self, len: usize) -> Result<(), Refused> {
         if (1..=self.max_len).contains(&(len as u64)) { Ok(()) } else { Err(Refused::InvalidParameter) }
     }
@@ -189,7 +189,8 @@ impl FastReads {
         self.push(queue, distance == 0, at, Answer::Callback { payload, cookie }, timeout)
     }
 
-    /// Like [`submit`](Self::submit) while the state is restored. The reader threads judge the read when they start.
+    /// Like [`submit`](Self::submit) while the state is restored. The reader threads decide whether the read is stale, once they have
+    /// started.
     pub(crate) fn submit_early(
         &self,
         at: Decree,
@@ -249,8 +250,8 @@ impl FastReads {
         Ok(ReadToken(number))
     }
 
-    /// The engine has found the decree that all consistent reads up to `last` need. Those that can be answered at once
-    /// are, unless they need the application.
+    /// The engine has found the decree that all consistent reads up to `last` need. If the state is new enough, a read is answered here,
+    /// unless it needs a callback of the application.
     pub(crate) fn found(&self, ReadToken(last): ReadToken, decree: Decree) {
         let mut calls = Vec::new();
         let mut queue = self.queue.lock();
@@ -271,7 +272,7 @@ impl FastReads {
             }
         }
         self.note_smallest(&queue);
-        // An execution that has ended meanwhile has not seen the reads that wait for it.
+        // Wake a reader for the waiting reads too: their decree may have finished executing before they were registered.
         let for_readers = !queue.ready.is_empty() || !queue.consistent.is_empty();
         drop(queue);
         if for_readers {
@@ -323,8 +324,8 @@ impl FastReads {
         cookies
     }
 
-    /// Runs a reader thread: `answer` gets each read, without its request if it is stale. With `serialize`, reads and execution exclude each other [PROTO-182]. A task returns false when
-    /// it has to wait.
+    /// Runs a reader thread: `answer` gets each read, without its request if it is stale. With `serialize`, reads and execution exclude
+    /// each other [PROTO-182]. On a shared worker thread, it returns false instead of waiting.
     pub(crate) fn run(
         &self,
         lock: &CallbackLock,

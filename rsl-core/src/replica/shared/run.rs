@@ -53,7 +53,7 @@ impl Stopwatch for Clock {
 /// state machine can own its [`Replica`](crate::replica::Replica).
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// What the node shares. Its fields are reached through `Deref`.
+    /// The state that is shared with the node. Its fields are reached through `Deref`.
     pub(crate) state: Arc<NodeState>,
     pub(crate) node: Node,
     pub(crate) config: Config,
@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) checkpoint_dir: Mutex<std::path::PathBuf>,
     /// See [`Setup::given_dir`].
     pub(crate) given_dir: std::path::PathBuf,
-    /// A path that leads to the member directory wherever that moves.
+    /// A path that leads to the member directory even after the directory is moved.
     pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
     /// Set if the core models the legacy library, which shows its application the whole cookie of a configuration.
     pub(crate) models_legacy: std::sync::OnceLock<()>,
@@ -70,7 +70,7 @@ pub(crate) struct Shared {
     pub(crate) tls: Tls,
     /// Names the replica in the log lines of its threads.
     pub(crate) span: tracing::Span,
-    /// The port that a start is trying to listen on.
+    /// The port that the starting replica is trying to listen on.
     pub(crate) awaited_port: Mutex<Option<SocketAddr>>,
     /// The peers as they were resolved last.
     pub(crate) resolved: Mutex<BTreeMap<MemberId, Node>>,
@@ -78,21 +78,21 @@ pub(crate) struct Shared {
     pub(crate) reads: FastReads,
     pub(crate) mailbox: Mailbox,
     pub(crate) counters: Counters,
-    /// As the loop has last reported it. The liveness probe does not wait for the loop.
+    /// The execution lag that the loop reported last. It is stored here, so that the liveness probe need not wait for the loop.
     pub(crate) execution_lag: Mutex<Duration>,
-    /// For tests: the addresses of the members that this one does not hear.
+    /// For tests: the members whose messages this replica ignores.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<crate::types::MemberId>>>>,
     /// Times the callbacks that complete the calls of the C ABI.
     pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
-    /// The election delay that the application has set in place of the configured one. All runs have the same.
+    /// The election delay that the application has set in place of the configured one. It survives a restart in place.
     changed_delay: Arc<Mutex<Option<Duration>>>,
     /// Whether the application is being told that it is primary.
     pub(crate) is_promoting: AtomicBool,
     /// The node named in the newest accepted ballot [PROTO-126].
     pub(crate) current_primary: Mutex<Option<Node>>,
-    /// Whether this run follows an earlier one with the same handle.
+    /// Whether this run began with a restart in place.
     pub(crate) is_reload: bool,
     /// Whether a caller has asked the replica to end. This also applies while it restarts in place.
     unload_wanted: AtomicBool,
@@ -100,11 +100,11 @@ pub(crate) struct Shared {
     pub(crate) last_stop: Option<StopReason>,
     life: Mutex<Life>,
     ended: Condvar,
-    /// They are called when the run has ended.
+    /// The functions to call when this run has ended.
     watchers: Watchers,
 }
 
-/// Is called with the reason for which a replica has ended.
+/// A function that is called with the reason when a replica has ended.
 pub(crate) type Watcher = Box<dyn FnOnce(StopReason) + Send>;
 
 #[derive(Default)]
@@ -286,7 +286,7 @@ impl Shared {
         self.watchers.take()
     }
 
-    /// Calls `watcher` when this run has ended. Returns it if the replica continues in a new run.
+    /// Calls `watcher` when this run has ended. Gives `watcher` back if the replica continues in a new run.
     pub(crate) fn watch(&self, watcher: Watcher) -> Option<Watcher> {
         let life = self.life.lock();
         match &*life {
@@ -301,7 +301,7 @@ impl Shared {
         None
     }
 
-    /// Whether the replica can be ended. A first start in progress cannot.
+    /// Whether the replica can be ended. That is not possible during its first start.
     pub(crate) fn can_stop(&self) -> bool {
         self.is_reload || !matches!(*self.life.lock(), Life::Starting)
     }
@@ -315,7 +315,8 @@ impl Shared {
         }
     }
 
-    /// Whether a fast read has to wait for the restore before it is judged. In legacy its caller waits [API-75].
+    /// Whether the check of a fast read must be postponed until the state is restored. The legacy library blocks the caller instead
+    /// [API-75].
     ///
     /// # Errors
     /// When the replica takes no reads any more.
@@ -350,8 +351,8 @@ impl Shared {
         }
     }
 
-    /// Asks the loop to end the replica, and to leave the last callbacks to the caller. They do not arrive if the replica ends in
-    /// another way first.
+    /// Asks the loop to end the replica, and to leave the last callbacks to the caller. The returned channel receives nothing if the
+    /// replica ends in another way first.
     pub(crate) fn unload(&self) -> Receiver<Ending> {
         let (unloader, ending) = mpsc::channel();
         self.want_unload();

@@ -62,7 +62,7 @@ impl Span {
     }
 }
 
-/// Everything counted since the start. Other than a snapshot, reading it resets nothing.
+/// Everything counted since the start. Unlike taking a snapshot, reading the totals resets nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) queueing: Times,
@@ -72,7 +72,7 @@ pub(crate) struct Totals {
     pub(crate) voting: Times,
     pub(crate) execution_wait: Times,
     pub(crate) executing: Times,
-    /// The requests of each executed decree.
+    /// The number of requests in each executed decree.
     pub(crate) requests: Sizes,
     /// When the execution of a decree has last ended.
     pub(crate) executed_at: Option<std::time::Instant>,
@@ -196,7 +196,7 @@ impl Counters {
     /// Returns the changes since the last snapshot and starts a new period [PROTO-184].
     pub(crate) fn snapshot(&self, now: Instant, executed: Decree) -> Stats {
         let mut spans = self.spans.lock();
-        // Under the lock: with two callers, neither must see fewer than the other has reported.
+        // Read the counters under the lock, so that a caller never sees lower values than a concurrent caller has already reported.
         let turns = self.turns.load(Ordering::Relaxed);
         let messages_in = self.messages_in.load(Ordering::Relaxed);
         let messages_out = self.messages_out.load(Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The reasons why a start fails, and those that show without the disk.
+//! The errors of starting a replica, and the checks of the setup that need no disk access.
 
 use std::io;
 
@@ -66,7 +66,7 @@ pub enum StartError {
     /// The member set or this node cannot be used in this version.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// RSL port 65535 has no default learn port after it. Not returned: such a replica starts with a warning.
+    /// RSL port 65535 has no default learn port after it. This error is never returned: such a replica starts with a warning.
     #[error("the default learn port, RSL port + 1, is above 65535")]
     NoLearnPort,
     /// Up to version 3 the caller must give a member list [API-46].

@@ -103,9 +103,9 @@ pub(crate) struct Launcher {
     /// The addresses that the peers had last, for a restart in place.
     pub(crate) addresses: Addresses,
     replica: Replica,
-    /// The restart of another consensus core.
+    /// The function that restores the state, if another consensus core is used.
     restore: Option<Restore>,
-    /// `None` for the engine.
+    /// The consensus core to run in place of the standard engine, if any.
     other_core: Option<OtherCore>,
 }
 
@@ -180,8 +180,8 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
     *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
-    // The log may contain a vote above the message limit. Promises with this vote and its new proposal must still be
-    // delivered [DEC-19].
+    // The log may contain a vote above the message limit. The promises that carry this vote, and the message that proposes it again, must
+    // still be delivered [DEC-19].
     net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
     *shared.awaited_port.lock() = Some(learn_port);
@@ -292,7 +292,7 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
     let alert = config.max_message_alert_size();
     let settings = NetSettings {
         packet_limit: config.packet_limit(),
-        // This adds a kilobyte, like the message limit.
+        // The alert size gets an extra kilobyte, as the message limit does.
         alert_size: (alert.as_bytes() > 0).then(|| alert.as_bytes() + 1024),
         send_timeout: config.send_timeout(),
         max_outstanding: config.max_outstanding_per_replica(),

@@ -85,7 +85,7 @@ fn run(
     };
     let config = Config::builder(directory).build()?;
     let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, nobody)));
-    // No thread would answer.
+    // A replay has no threads that could answer reads or messages.
     shared.reads.close();
     shared.mailbox.close();
     let replica = Replica::new(Arc::clone(&shared));

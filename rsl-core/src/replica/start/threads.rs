@@ -30,7 +30,7 @@ pub(crate) enum Home {
 /// Starts the threads or tasks that run callbacks.
 struct Callbacks<'a> {
     shared: &'a Arc<Shared>,
-    /// `None`: they are tasks on the threads that replicas share.
+    /// With `None`, the callbacks run as tasks on the threads that replicas share.
     spawner: Option<&'a dyn ThreadSpawner>,
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn spawn(
                 let answer = |request: Option<&[u8]>, cookie| {
                     let Some(machine) = machine.state_machine() else { return };
                     match shared.failure() {
-                        // The state may have a part of a decree.
+                        // After a failure, the state may contain a partly executed decree, so no read may see it.
                         Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
                         None => answer_read(machine, request, cookie),
                     }

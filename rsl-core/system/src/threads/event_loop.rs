@@ -16,7 +16,7 @@ use super::{Sleeper, Threads, catch_panic, processors, wake, wake_together};
 
 /// The token of the loop's own waker. No client has the number 0.
 const WAKER: Token = Token(0);
-/// The bits of a token that its client chooses. The others are the number of the client.
+/// How many low bits of a token the client chooses. The remaining bits hold the number of the client.
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
 /// The number of events that are taken from the system at once.
 const EVENTS: usize = 1024;
@@ -66,15 +66,15 @@ pub struct EventLoops {
 }
 
 impl EventLoops {
-    /// No loop yet.
+    /// Creates an empty group. Its loops start on demand.
     pub fn new(threads: &Arc<Threads>) -> EventLoops {
         EventLoops { threads: Arc::clone(threads), loops: Mutex::default() }
     }
 
-    /// A place on the loop with the fewest clients.
+    /// Reserves a place for a new client on the loop with the fewest clients.
     ///
     /// # Errors
-    /// When the system refuses a thread or its poll.
+    /// When the system cannot create a thread or a `Poll`.
     pub fn place(&self) -> io::Result<Place> {
         let mut loops = self.loops.lock();
         if loops.len() < processors().div_ceil(PROCESSORS).min(MAX_LOOPS)
@@ -88,7 +88,7 @@ impl EventLoops {
         Ok(Place::on(event_loop))
     }
 
-    /// Ends the threads of the loops that have no client. The next client starts one again, unless the threads are closed.
+    /// Ends the threads of the loops that have no client. The next client starts a thread again, unless `Threads` has been closed.
     pub fn dismiss(&self) {
         let mut loops = self.loops.lock();
         for event_loop in loops.iter() {
@@ -152,7 +152,7 @@ impl Place {
         Place { event_loop: Arc::clone(event_loop), number: event_loop.next.fetch_add(1, Ordering::Relaxed) }
     }
 
-    /// Registers the client's sockets.
+    /// The registry for the client's sockets.
     pub fn registry(&self) -> &Registry {
         &self.event_loop.registry
     }
@@ -175,7 +175,7 @@ impl Place {
         wake(&self.event_loop);
     }
 
-    /// Reports an event to the client that comes from no socket.
+    /// Notifies the client of an event that does not come from a socket.
     pub fn notify(&self, token: Token) {
         self.event_loop.inbox.lock().notified.push((self.number, token));
         wake(&self.event_loop);
@@ -214,7 +214,7 @@ struct Clients {
     all: BTreeMap<usize, Hosted>,
     /// The times of the next turns.
     timers: BTreeSet<(Instant, usize)>,
-    /// The clients that get a turn now, some more than once in the list.
+    /// The clients that get a turn now. A client may be listed more than once.
     due: Vec<usize>,
     started: Option<Instant>,
 }
@@ -236,7 +236,7 @@ impl EventLoop {
         }))
     }
 
-    /// Starts the thread, unless it runs.
+    /// Starts the thread, unless it is already running.
     fn attend(self: &Arc<Self>) -> io::Result<()> {
         if self.unattended.lock().is_none() {
             return Ok(());
@@ -261,8 +261,8 @@ impl EventLoop {
             if clients.all.is_empty()
                 && (self.dismissed.swap(false, Ordering::SeqCst) || self.threads.is_closed())
             {
-                // Under this lock, whoever fills the inbox from now on finds the loop without a thread, and starts a
-                // new one.
+                // This lock ensures that a thread which adds to the inbox from now on sees that the loop has no thread, and starts a new
+                // one.
                 let mut unattended = self.unattended.lock();
                 if self.inbox.lock().is_empty() {
                     *unattended = Some(poll);

@@ -14,7 +14,7 @@ pub struct Threads {
 }
 
 impl Threads {
-    /// Starts a thread that [`join_finished`](Self::join_finished) knows.
+    /// Starts a thread that [`join_finished`](Self::join_finished) can join later.
     pub fn start(&self, builder: Builder, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
         // The lock is taken first: the new thread may end, and be waited for, before the calling thread has recorded
         // it.

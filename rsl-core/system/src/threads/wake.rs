@@ -1,4 +1,4 @@
-//! Wakes threads once for many things that they have to do.
+//! Batches wake-ups, so that a thread is woken once for many pieces of work.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ pub(super) trait Sleeper {
 }
 
 thread_local! {
-    /// Who is woken at the end of [`wake_together`]. `None` outside of it.
+    /// The sleepers to wake at the end of [`wake_together`]. `None` outside that function.
     static LATER: RefCell<Option<Vec<Arc<dyn Sleeper>>>> = const { RefCell::new(None) };
 }
 

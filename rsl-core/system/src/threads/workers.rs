@@ -30,7 +30,7 @@ const MAX_THREADS: usize = 1024;
 pub struct Workers {
     threads: Arc<Threads>,
     name: &'static str,
-    /// The number of threads that start without waiting.
+    /// Up to this many threads start as soon as there is work. Further threads start only after a delay.
     usual: usize,
     /// Whether the work calls applications.
     is_for_callbacks: bool,
@@ -74,7 +74,7 @@ impl Sleeper for Workers {
             && state.threads < self.usual
             && let Err(error) = self.start_thread(&mut state)
         {
-            // The keeper tries again.
+            // The keeper thread tries again later.
             tracing::warn!(%error, "cannot create a thread for callbacks");
         }
         // Only one thread is woken, and its first piece of work may hang. So the keeper has to watch the remaining
@@ -96,7 +96,7 @@ impl fmt::Debug for State {
 }
 
 impl Workers {
-    /// A group without threads. `usual` of them start as soon as there is work for them.
+    /// Creates a group that has no threads yet. Up to `usual` threads start as soon as there is work for them.
     pub fn new(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
         Workers::create(threads, name, usual, false)
     }
