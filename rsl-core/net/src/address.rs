@@ -1,24 +1,25 @@
-//! IPv6. The wire format, the engine and the public types know IPv4 addresses only. So an IPv6 address has a stand-in inside the
-//! process, from 0.0.0.0/8 where no host is, and sockets translate it. A stand-in is never sent or stored.
+//! IPv6 support. The wire format, the engine and the public types know only IPv4 addresses. So inside the process, each IPv6 address is
+//! represented by a *stand-in*: an IPv4 address from 0.0.0.0/8, which no host uses. The socket code translates between them. A stand-in is
+//! never sent or stored.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 
 use parking_lot::Mutex;
 
-/// The number of callers that are remembered although no name or setting leads to them.
+/// The maximum number of remembered IPv6 addresses that come only from connections, not from a host name or a setting.
 const MAX_CALLERS: usize = 4096;
 /// The number of addresses in 0.0.0.0/8, without the first.
 const STAND_INS: u32 = (1 << 24) - 1;
 
-/// One for the process, because functions without a replica, such as `default_resolve`, return addresses too.
+/// The whole process shares one table, because functions without a replica, such as `default_resolve`, return addresses too.
 static TABLE: Mutex<Table> = Mutex::new(Table::new());
 
 #[derive(Debug)]
 struct Table {
     stand_ins: BTreeMap<Ipv6Addr, Ipv4Addr>,
     addresses: BTreeMap<Ipv4Addr, Ipv6Addr>,
-    /// Those that have only connected to this process, oldest first.
+    /// The addresses that are known only from connections to this process, oldest first.
     callers: VecDeque<Ipv6Addr>,
     last: u32,
 }
@@ -60,18 +61,18 @@ fn internal(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
     }
 }
 
-/// An IPv4 address itself, or the stand-in of an IPv6 address.
+/// Returns an IPv4 address unchanged, and maps an IPv6 address to its IPv4 stand-in.
 #[must_use]
 pub fn stand_in(ip: IpAddr) -> Ipv4Addr {
     internal(ip, false)
 }
 
-/// Like [`stand_in`], for an end of a socket. Anybody can connect, so these are forgotten in time.
+/// Like [`stand_in`], for an end of a socket. Anybody can connect, so the oldest of these stand-ins are eventually dropped.
 pub(crate) fn of_socket(address: SocketAddr) -> SocketAddrV4 {
     SocketAddrV4::new(internal(address.ip(), true), address.port())
 }
 
-/// The address that `ip` stands for, which is usually itself.
+/// Maps a stand-in back to its IPv6 address. Any other address is returned unchanged.
 #[must_use]
 pub fn real_ip(ip: Ipv4Addr) -> IpAddr {
     let known = (ip.octets()[0] == 0).then(|| TABLE.lock().addresses.get(&ip).copied());

@@ -19,10 +19,10 @@ mod tests;
 
 pub use local::LocalServer;
 
-/// The receiver of a copy checks this often whether it is still wanted.
+/// How often the receiver of a copy checks whether the copy was cancelled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The way to a replica.
+/// How a tool connects to a replica.
 #[derive(Clone, Copy, Debug)]
 pub enum Way<'a> {
     /// Its learn port.
@@ -34,9 +34,9 @@ pub enum Way<'a> {
 /// Who has sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody whom the system lets open the local socket.
+    /// A user who has permission to open the local socket.
     Local,
-    /// The holder of an accepted certificate that is named for administration.
+    /// The holder of an accepted certificate that has the alternative name `URI:rsl:admin`.
     Certified,
     /// Any other client of the learn port.
     Other,
@@ -45,10 +45,10 @@ pub enum Caller {
 /// The sender of a request: its rights, and what the log says about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {
-    /// What it may do.
+    /// What the sender may do.
     pub caller: Caller,
-    /// Its address and its certificate, or its user. It is the same for all connections of one sender. The sender has chosen parts of
-    /// this text.
+    /// The sender's address and certificate, or its local user. The text is the same for all connections of one sender. The sender has
+    /// chosen parts of this text.
     pub name: String,
 }
 
@@ -83,8 +83,8 @@ pub fn ask_member(
     answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
 }
 
-/// Sends the request for a copy, and returns all that answers it. A read times out after a moment, and may be repeated: the caller
-/// decides how long it waits.
+/// Sends the request for a copy, and returns the stream of the whole answer. A read times out after a moment, and may be repeated: the
+/// caller decides how long it waits.
 ///
 /// # Errors
 /// When the replica cannot be reached.

@@ -75,7 +75,7 @@ pub(super) struct Connection {
     /// Whether bytes have arrived.
     has_heard: bool,
     decoder: PacketDecoder,
-    /// The member that has last spoken on it.
+    /// The member that last sent a message on this connection.
     pub(super) member: Option<MemberId>,
     /// When the incomplete packet began to arrive.
     pub(super) partial_since: Option<Instant>,
@@ -87,7 +87,7 @@ pub(super) struct Connection {
     lost: Vec<Packet>,
     /// When the next lane may be offered or accepted.
     pub(super) next_lane: Instant,
-    /// This end of a lane, for the next answer.
+    /// The address of this end of a lane, to be sent with the next status response.
     pub(super) lane_answer: Option<LaneAddress>,
 }
 
@@ -133,7 +133,7 @@ impl Connection {
         })
     }
 
-    /// Lets the connection fail when it has moved nothing for `limit`.
+    /// Makes the connection fail when the peer has acknowledged nothing for `limit`.
     pub(super) fn watched(self, limit: std::time::Duration) -> Connection {
         socket::watch(&self.socket, limit);
         self
@@ -252,7 +252,7 @@ impl Connection {
         self.tls.as_ref().is_some_and(|tls| !tls.is_ready())
     }
 
-    /// Whether these settings would open such a connection to this peer.
+    /// Whether the TLS settings `mode` would also allow this connection if it were new.
     pub(super) fn is_accepted(&self, mode: &Mode) -> bool {
         match &self.tls {
             Some(tls) => tls.is_accepted(mode),
@@ -260,8 +260,8 @@ impl Connection {
         }
     }
 
-    /// Reads the available bytes, up to the limit per turn. Passes the payload of every complete packet to `deliver`
-    /// in order, including those before an error that ends the connection [WIRE-20].
+    /// Reads the available bytes, up to [`READ_BUDGET`]. Passes the payload of every complete packet to `deliver` in order, including those
+    /// before an error that ends the connection [WIRE-20].
     pub(super) fn receive(
         &mut self,
         buffer: &mut [u8],
@@ -326,8 +326,8 @@ impl Connection {
         self.tls.as_ref().is_some_and(Session::has_unsent) || !self.lost.is_empty()
     }
 
-    /// Writes packets until the socket or the lane is full, the queue is empty, or the limit per turn is reached. Completed
-    /// packets are added to `done`.
+    /// Writes packets until the socket or the lane is full, the queue is empty, or the limit per call is reached. Completed packets are
+    /// added to `done`.
     pub(super) fn transmit(&mut self, queue: &mut SendQueue, done: &mut Vec<Packet>) -> Result<(), Closed> {
         if self.takes_lane(queue)
             && let Some(lane) = &mut self.lane
@@ -397,8 +397,8 @@ fn encrypt(
     Ok(total)
 }
 
-/// Returns an error if these are the first bytes of a TLS connection. As a packet header they would announce a packet of
-/// 66 KB or more, and the rest of it would be waited for [TLS-31].
+/// Returns an error if these are the first bytes of a TLS connection. As a packet header they would announce a packet of 66 KB or more, and
+/// the receiver would wait for the rest [TLS-31].
 pub(super) fn refuse_client_hello(bytes: &[u8]) -> io::Result<()> {
     // A handshake record with one whole ClientHello: the two lengths agree.
     if let &[0x16, 0x03, 0..=4, high, low, 0x01, 0, first, second, ..] = bytes

@@ -9,7 +9,7 @@ use crate::types::Instant;
 
 /// The maximum number of connections from addresses of non-members, on each of the two ports [HARD-103].
 pub(super) const MAX_NON_MEMBERS: usize = 256;
-/// The maximum number of these from a single address.
+/// The maximum number of non-member connections from a single address.
 pub(super) const MAX_PER_ADDRESS: usize = 64;
 
 /// The shortest interval between two reports to the operator.
@@ -115,7 +115,7 @@ pub(super) struct Held {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AcceptDecision {
     Accept,
-    /// Accept it and close this one.
+    /// Accept the new connection, and close the connection with this token.
     Replace(usize),
     Refuse,
 }
@@ -167,7 +167,7 @@ pub(super) fn judge(
     silent.map_or(AcceptDecision::Refuse, |held| AcceptDecision::Replace(held.token))
 }
 
-/// Selects the connection to close when no file descriptor is left: the non-member's that was silent longest.
+/// Selects the connection to close when no file descriptor is left: the non-member connection that was silent longest.
 pub(super) fn least_useful(held: &[Held]) -> Option<usize> {
     let non_members = held.iter().filter(|held| !held.is_member);
     non_members.min_by_key(|held| (held.has_spoken, held.heard)).map(|held| held.token)

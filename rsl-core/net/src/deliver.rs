@@ -21,7 +21,8 @@ use crate::wire::{Announcement, LaneAddress, Message, PACKET_HEADER_SIZE};
 pub enum NetEvent {
     /// A decoded message from a packet with a correct checksum.
     Message {
-        /// The connection it came from. A member that is recognized at another address has the one in use here.
+        /// The connection that the message came from. If a member is recognized at another address, this field has the address that the
+        /// replica uses for that member.
         from: Origin,
         /// The message.
         message: Message,
@@ -38,7 +39,7 @@ const READ_BUFFER: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct Reception {
     buffer: Vec<u8>,
-    /// The members with which a long packet has advanced.
+    /// The members to or from which a long packet has made progress.
     pub(super) moving: BTreeSet<MemberId>,
     notes: Notes,
 }
@@ -47,13 +48,13 @@ pub(super) struct Reception {
 struct Notes {
     configuration: u32,
     alert_size: Option<u64>,
-    /// Whether a caller with an accepted certificate counts from any address.
+    /// Whether a peer with an accepted certificate is recognized at any address.
     known_by_certificate: bool,
-    /// One entry for each message of this turn that can carry an announcement.
+    /// One entry for each message of this pass of the poll loop that can carry an announcement.
     announcements: Vec<Option<Announcement>>,
     /// The features of peers whose answers carry an announcement, by address.
     features: BTreeMap<SocketAddrV4, u64>,
-    /// The ends of lanes that peers have named on these connections in this turn.
+    /// The lane addresses that peers have sent in this pass of the poll loop, each with its connection.
     lanes: Vec<(ConnectionId, LaneAddress)>,
     /// The peers that sent messages from another address than their own.
     elsewhere: BTreeMap<MemberId, Ipv4Addr>,
@@ -78,7 +79,7 @@ impl Reception {
         }
     }
 
-    /// Only messages of this configuration show that a peer is well.
+    /// Sets the current configuration number. Only messages of this configuration show that a peer is healthy.
     pub(super) const fn enter(&mut self, configuration: u32) {
         self.notes.configuration = configuration;
     }
@@ -96,7 +97,7 @@ impl Reception {
         self.notes.features.get(&address).copied()
     }
 
-    /// No peer has this address any more.
+    /// Forgets the features of an address that no peer uses any more.
     pub(super) fn forget(&mut self, address: SocketAddrV4) {
         self.notes.features.remove(&address);
     }
@@ -146,13 +147,13 @@ struct Sink<'a> {
     stats: &'a mut NetStats,
     peers: &'a mut Peers,
     notes: &'a mut Notes,
-    /// Whether the certificate of the peer must name the member that speaks.
+    /// Whether the certificate of the peer must name the member that sends the message.
     checks_members: bool,
     arrived: Arrived,
 }
 
 impl Sink<'_> {
-    /// Returns an error if a member speaks with the certificate of another one.
+    /// Decodes and delivers a payload. Returns an error if a member uses the certificate of another member.
     fn deliver(&mut self, payload: &Bytes, tls: Option<&Session>) -> Result<(), Closed> {
         let (from, stats) = (self.origin, &mut *self.stats);
         stats.packets_received += 1;
@@ -209,7 +210,8 @@ impl Sink<'_> {
         Ok(())
     }
 
-    /// Returns the address in use of the peer at `place`, if the message with its id is from that peer [HARD-104].
+    /// Checks that a message with the id of the peer at index `place` really comes from that peer. If so, returns the address in use for
+    /// the peer [HARD-104].
     fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
         let (header, source, in_use) = (message.header(), *self.origin.address.ip(), self.peers[place].ip());
         let host = self.peers.host(place);
@@ -232,7 +234,7 @@ impl Sink<'_> {
     }
 }
 
-/// The address that a sender gives for itself while it is no peer yet: in an invitation, or among the members that it proposes.
+/// The address that a sender gives for itself while it is not a peer yet: in an invitation, or among the members that it proposes.
 fn claimed_address(
     message: &Message,
     announcement: Option<&Announcement>,
@@ -243,11 +245,12 @@ fn claimed_address(
     } else {
         announcement?.ip
     };
-    // A stand-in, or the loopback address of another host, would lead elsewhere from here.
+    // Ignore the stand-in of an IPv6 address, and the loopback address of another host. In this process they would refer to a different
+    // host.
     (claimed.octets()[0] != 0 && (source.is_loopback() || !claimed.is_loopback())).then_some(claimed)
 }
 
-/// The error when a member speaks with the certificate of another one.
+/// The error for a member that uses the certificate of another member.
 pub(super) fn not_named(member: MemberId) -> io::Error {
     let reason = format!("the certificate of the peer does not name member {member}");
     io::Error::new(io::ErrorKind::PermissionDenied, reason)

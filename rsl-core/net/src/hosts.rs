@@ -1,4 +1,4 @@
-//! Hosts with several addresses, and members that call from other addresses than they are called at.
+//! Handles hosts with several addresses, and members whose source address differs from the address at which they are reached.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -32,18 +32,18 @@ pub fn try_each<T, E>(
 }
 
 impl PacketService {
-    /// Sets all addresses of a peer. Its messages count from any of them.
+    /// Sets all addresses of a peer. Its messages are accepted from any of them.
     ///
-    /// A peer that is known by a name with several addresses is also called, unless it is connected. Each failure makes the
-    /// resolver take the next address, so one that works is in use before an election needs it. Transfers go to that one
-    /// alone: another address of the name may be stale, and lead to another set.
+    /// If the peer's host name has several addresses and the peer is not connected, this also starts a connection. Each failure makes the
+    /// resolver take the next address, so a working address is in use before an election needs it. Transfers use only that address: another
+    /// address of the name may be stale, and belong to another set.
     pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
         let Some(place) = self.peers.place(member) else { return };
         let peer = &self.peers[place];
         let has_several = peer.node.ip.is_unspecified() && addresses.len() > 1;
         let greeting = self.greeting.as_ref().filter(|_| has_several && !peer.connected && peer.unsent == 0);
         if let Some(message) = greeting.map(|greeting| greeting.message.clone()) {
-            // The greeting was encoded before.
+            // This cannot fail, because the same greeting was encoded successfully before.
             let _ = self.send(now, Destination::Peer(member), &message);
         }
         self.peers.host(place).addresses = addresses;

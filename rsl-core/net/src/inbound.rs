@@ -17,13 +17,13 @@ use crate::engine::Direction;
 use crate::limits;
 use crate::types::Instant;
 
-/// The maximum number of connections of non-members whose TLS handshake continues in one turn. A signature with an RSA key
+/// The maximum number of connections of non-members whose TLS handshake continues in one pass of the poll loop. A signature with an RSA key
 /// takes about a millisecond.
 const HANDSHAKE_BUDGET: usize = 4;
 /// The time for a complete packet, or two send timeouts if that is longer. Each [`MIN_RATE`] bytes allow one more
 /// second [HARD-102].
 const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
-/// In bytes per second. Any link between replicas is faster.
+/// The minimum transfer rate, in bytes per second. Any link between replicas is faster.
 const MIN_RATE: u64 = 16 * 1024;
 
 #[derive(Debug)]
@@ -171,8 +171,8 @@ impl PacketService {
         self.agenda.unfinished = true;
     }
 
-    /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to free
-    /// one [HARD-19] [HARD-103].
+    /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to free a descriptor [HARD-19]
+    /// [HARD-103].
     pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
         self.listener.pause(now, "connections", error);
         if let Some(token) = connection_limits::least_useful(&self.held_connections()) {

@@ -13,7 +13,7 @@ use crate::limits;
 use crate::poller::Poller;
 use crate::types::{Instant, LogLimit};
 
-/// The maximum number of connections that are accepted before the others are served.
+/// The maximum number of connections that are accepted before the open connections are served.
 pub(crate) const ACCEPT_BUDGET: usize = 64;
 /// The pause after a failed accept, for instance because no file descriptors are left [HARD-19].
 const PAUSE: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ impl Listener {
         self.socket.local_addr().map(of_socket)
     }
 
-    /// Notes that a connection is waiting. A pause continues.
+    /// Notes that a connection is waiting. This does not end a pause after a failure.
     pub(crate) fn ready(&mut self) {
         self.accept_at.get_or_insert_default();
     }
@@ -72,7 +72,7 @@ impl Listener {
             match self.socket.accept() {
                 Ok((socket, remote)) => return Ok(Some((socket, of_socket(remote)))),
                 Err(error) if error.kind() == WouldBlock => self.accept_at = None,
-                // These concern only the connection that was being accepted.
+                // These errors concern only the connection that was being accepted.
                 Err(error) if matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted) => {}
                 Err(error) => return Err(error),
             }

@@ -18,7 +18,7 @@ use crate::types::{Instant, MemberId};
 
 /// The shortest time between two attempts to connect to the same address [WIRE-26] [HARD-26].
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// The pause between two calls of an absent member, when nothing else is to be sent to it.
+/// The pause between two attempts to connect to an absent member, when nothing else is to be sent to it.
 const CALL_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause after failed TLS handshakes.
 const MAX_TLS_PAUSE: Duration = Duration::from_secs(5);
@@ -31,8 +31,8 @@ pub(super) struct Outbound {
     pub(super) next_attempt: Instant,
     /// The time of the last attempt to connect.
     last_attempt: Instant,
-    /// The pause after a failed TLS handshake. It grows with each until something arrives, because a client notices only
-    /// after the handshake that the server does not accept it [TLS-29].
+    /// The pause after a failed TLS handshake. It grows with each failure until data arrives, because a client notices only after the
+    /// handshake that the server does not accept it [TLS-29].
     tls_pause: Duration,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Outbound {
 #[derive(Debug, Default)]
 pub(super) struct Outbounds {
     all: BTreeMap<SocketAddrV4, Outbound>,
-    /// The addresses of those that have a socket.
+    /// The addresses of the connections that have a socket, by token.
     tokens: BTreeMap<usize, SocketAddrV4>,
     /// The members whose connection has ended, until the replica has been told.
     reset: BTreeSet<MemberId>,
@@ -75,8 +75,8 @@ impl Outbounds {
 }
 
 impl PacketService {
-    /// When to connect to an address that has no connection. A peer that announces itself is called even without a packet: if it
-    /// has lost its disk, its set must reach it before it founds another one [HARD-395].
+    /// When to connect to an address that has no connection. The replica connects to a peer that announces itself even if no packet waits:
+    /// if the peer has lost its disk, its set must reach it before it founds a new set [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
@@ -138,8 +138,8 @@ impl PacketService {
         connected.into_iter().for_each(|address| self.greet(now, address));
     }
 
-    /// Sends the greeting first on a new connection, because the peer checks it before it counts anything else. The greeting belongs to
-    /// the peer like any other packet, so the peer is connected once it has left.
+    /// Sends the greeting first on a new connection, because the peer checks it before it accepts other messages. The greeting belongs to
+    /// the peer like any other packet, so the peer counts as connected once the greeting is sent.
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
         let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.all.get_mut(&address))
         else {
@@ -153,13 +153,13 @@ impl PacketService {
         }
     }
 
-    /// The members whose connection has ended since the last call. What it had taken may be lost, and its waiting packets are dropped.
-    /// That holds only for a service that [announces](Self::announce) its replica.
+    /// The members whose connection has ended since the last call. Packets already written to such a connection may be lost, and its
+    /// waiting packets are dropped. That holds only for a service that [announces](Self::announce) its replica.
     pub fn take_reset(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.outbound.reset)
     }
 
-    /// Closes the connection to a member, unless it is still being opened. The next packet opens another one.
+    /// Closes the connection to a member, unless it is still being opened. The next packet opens a new connection.
     pub fn redial(&mut self, now: Instant, member: MemberId, events: &mut Vec<NetEvent>) {
         let address = self.peers.place(member).and_then(|place| self.peers[place].address());
         let is_open = |out: &Outbound| out.connection.as_ref().is_some_and(|open| !open.connecting);
@@ -168,8 +168,8 @@ impl PacketService {
         }
     }
 
-    /// Sets the addresses of this replica's host name, if it listens on all addresses. It then calls its peers from one of them, and
-    /// replaces the connections that it has made from another one.
+    /// Sets the addresses of this replica's host name, if it listens on all addresses. The replica then connects to its peers from one of
+    /// these addresses, and replaces the connections that it has made from any other address.
     pub fn set_own_addresses(
         &mut self,
         now: Instant,
@@ -190,8 +190,8 @@ impl PacketService {
         }
     }
 
-    /// Handles the end of an outbound connection. A replica of ours sends again what is not answered, and would send the queued
-    /// packets twice. In legacy they wait for the next connection [WIRE-25].
+    /// Handles the end of an outbound connection. The queued packets are dropped, because this library resends unanswered messages and
+    /// would send them twice. In the legacy library they wait for the next connection [WIRE-25].
     pub(super) fn outbound_broke(
         &mut self,
         now: Instant,

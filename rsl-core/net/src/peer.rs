@@ -179,8 +179,8 @@ impl Peer {
         self.failed_at = None;
     }
 
-    /// Whether to report that the peer is unreachable. True at most once per second, and whenever a connection ends on which
-    /// it `has_answered`, because a fail-over begins with that report.
+    /// Whether to report that the peer is unreachable. True at most once per second, and whenever a connection ends on which the peer
+    /// `has_answered`, because a fail-over begins with that report.
     pub(super) fn report_unreachable(&mut self, now: Instant, has_answered: bool) -> bool {
         let was_alive = std::mem::take(&mut self.connected) && has_answered;
         if !was_alive && self.last_report.is_some_and(|last| now.since(last) < REPORT_PAUSE) {

@@ -11,7 +11,7 @@ use crate::types::{MemberId, Node};
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     list: Vec<Peer>,
-    /// One for each of the list.
+    /// One entry for each peer in `list`.
     hosts: Vec<Host>,
     by_member: BTreeMap<MemberId, usize>,
     by_key: BTreeMap<PeerKey, usize>,
@@ -19,14 +19,14 @@ pub(super) struct Peers {
     last_key: u64,
 }
 
-/// Where a peer is, beside the address in use.
+/// What is known about a peer's addresses, in addition to the address in use.
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    /// Those of its entry and its name.
+    /// The addresses from the peer's entry in the list of members, and from its host name.
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// The address from which it has last called with its certificate alone, such as that of a proxy.
+    /// The last source address at which the peer was recognized only by its certificate, such as the address of a proxy.
     pub(super) calls_from: Option<Ipv4Addr>,
-    /// Whether it has answered at the address in use.
+    /// Whether the peer has answered at the address in use.
     pub(super) has_answered: bool,
 }
 
@@ -39,7 +39,7 @@ impl Deref for Peers {
 }
 
 impl Peers {
-    /// Sets the peers. One whose entry is unchanged keeps its record.
+    /// Sets the peers. A peer whose entry is unchanged keeps its record.
     pub(super) fn replace(&mut self, nodes: &[Node]) {
         let old = std::mem::replace(self, Peers { last_key: self.last_key, ..Peers::default() });
         let mut old: BTreeMap<MemberId, (Peer, Host)> =
@@ -48,7 +48,7 @@ impl Peers {
             let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
             let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
-            // A promotion changes only the mark in the host name.
+            // Promoting a non-voting member changes only the mark in its host name.
             peer.node = node.clone();
             self.by_member.entry(peer.node.id).or_insert(place);
             self.by_key.insert(peer.key, place);
@@ -82,14 +82,14 @@ impl Peers {
         Some(self.at(place))
     }
 
-    /// The place of a peer that has this IP address, or calls from it.
+    /// The index of a peer that has this IP address, or connects from it.
     pub(super) fn with_ip(&self, ip: Ipv4Addr) -> Option<usize> {
         let in_use = self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next();
         let is_there = |host: &Host| host.addresses.contains(&ip) || host.calls_from == Some(ip);
         in_use.map(|(_, _, place)| *place).or_else(|| self.hosts.iter().position(is_there))
     }
 
-    /// The places of the peers whose packets go to this address.
+    /// The indexes of the peers whose packets go to this address.
     pub(super) fn with_address(&self, address: SocketAddrV4) -> impl Iterator<Item = usize> {
         let (ip, port) = (*address.ip(), address.port());
         self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, place)| *place)

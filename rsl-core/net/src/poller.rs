@@ -1,4 +1,4 @@
-//! Waits for the sockets of one server: with a poll of its own, or at a place on an event loop.
+//! Waits for the sockets of one server: with a poll of its own, or as a client of a shared event loop.
 
 use std::io;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::threads::event_loop::Place;
 /// the listener.
 pub(crate) const TOKENS: usize = 2;
 
-/// How long a wait looks for an expected message before it sleeps. Waking a sleeping processor can take about as long.
+/// How long the thread busy-polls for an expected message before it sleeps. Waking a sleeping processor can take about as long.
 const BRIEF_POLL: Duration = Duration::from_micros(100);
-/// After a longer wait than this, messages are too rare for polling, or other threads need the processor.
+/// Busy-polling stops after a wait that is longer than this: either messages are too rare, or other threads need the processor.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
-/// A poll that has lost the processor for longer than that pauses the polling for so many times as long.
+/// If a busy poll loses the processor for longer than [`SHORT_WAIT`], busy-polling pauses for this multiple of the poll's duration.
 const POLL_PAUSE: u32 = 4;
 
 /// Ends [`PacketService::wait`](crate::PacketService::wait) early, from any thread.
@@ -54,9 +54,9 @@ pub(crate) struct Poller {
     waker: Waker,
     first_token: usize,
     next_token: usize,
-    /// Whether waiting takes a whole processor.
+    /// Whether the thread always busy-polls, which occupies a whole processor.
     spins: bool,
-    /// Whether the next message is likely to come at once, and from when on that is a reason to poll for it.
+    /// Whether the next message is likely to come at once, and the earliest time at which the thread may busy-poll for it.
     expects: bool,
     polls_from: Option<Instant>,
 }
@@ -129,7 +129,8 @@ impl Poller {
         }
     }
 
-    /// Takes the buffer back. A turn looks at all connections, so the buffer grows with them, and the number of turns does not.
+    /// Takes the event buffer back, and enlarges it if it was full. Each pass of the poll loop visits all connections, so more connections
+    /// should not also need more passes.
     pub(crate) fn handled(&mut self, events: Events) {
         let is_full = events.iter().count() == events.capacity();
         self.events = Some(if is_full { Events::with_capacity(4 * events.capacity()) } else { events });
@@ -148,7 +149,7 @@ fn spin(poll: &mut Poll, ready: &mut Events, timeout: Option<Duration>) -> io::R
     }
 }
 
-/// Like [`Poll::poll`], but looks for a moment before it sleeps, as long as the waits are short.
+/// Like [`Poll::poll`], but busy-polls for a moment before it sleeps, as long as the waits are short.
 fn poll_briefly(
     poll: &mut Poll,
     ready: &mut Events,

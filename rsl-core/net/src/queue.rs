@@ -14,7 +14,7 @@ use crate::wire::{Announcement, EncodeError, Message, PACKET_HEADER_SIZE, packet
 /// The maximum number of buffers in one system call: header and message of 32 packets.
 const MAX_SLICES: usize = 64;
 
-/// A packet is a long one when its bytes still move after this time. The first ones only fill the buffers.
+/// A packet counts as long if it is still being transferred after this time. Its first bytes only fill the socket buffers.
 pub(super) const LONG: Duration = Duration::from_millis(100);
 
 /// An encoded packet. Clones share the message bytes, so a broadcast is encoded once [WIRE-22].
@@ -55,9 +55,10 @@ pub(super) struct Packet {
     pub(super) owner: Option<PeerKey>,
     /// Whether the timeout was reported. The rest of the packet must still be written.
     reported: bool,
-    /// The most bytes of it that a connection has taken, while it was incomplete. Sending these again is no progress.
+    /// The highest number of bytes of this incomplete packet that any connection has written. Resending these bytes does not count as
+    /// progress.
     reached: usize,
-    /// When the first of them left.
+    /// When the first bytes of the packet were written.
     begun_at: Option<Instant>,
 }
 
@@ -143,8 +144,8 @@ impl SendQueue {
         slices
     }
 
-    /// Whether fewer packets wait after the first one than two windows of linked votes hold. The second window is room for the
-    /// other messages between them.
+    /// Whether the packets that wait after the first packet fill less than two windows of linked votes. The second window leaves room for
+    /// the other messages between the votes.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
         let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));
         self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes
@@ -320,7 +321,7 @@ mod tests {
         assert_eq!(whole, crate::wire::encode_packet(&vote.encode().unwrap()).unwrap());
     }
 
-    /// The timeout follows the progress. Bytes that a new connection takes again are none [WIRE-23].
+    /// Progress extends the timeout. Bytes that are resent on a new connection do not count as progress [WIRE-23].
     #[test]
     fn only_new_bytes_extend_the_deadline() {
         let (mut queue, second) = (SendQueue::default(), Duration::from_secs(1));

@@ -41,16 +41,16 @@ impl PacketService {
         Ok(())
     }
 
-    /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are needed.
-    /// The next turn reports broken connections.
+    /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are needed. The next
+    /// [`turn`](Self::turn) reports broken connections.
     pub fn flush(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         if self.agenda.has_packets {
             self.write(now, events);
         }
     }
 
-    /// The limit on waiting packets was made for one vote in flight. A member that misses one of several linked votes fetches all
-    /// that are in flight again, however long they are. So a connected member gets the whole window [WIRE-28].
+    /// The limit on waiting packets was made for one vote in flight. A member that misses one of several linked votes must refetch all
+    /// votes in flight, however long they are. So a connected member gets the whole window of votes, even above that limit [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_linked: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);

@@ -37,7 +37,7 @@ use crate::wire::{Announcement, EncodeError, Message};
 #[derive(Debug)]
 pub struct PacketService {
     pub(super) settings: NetSettings,
-    /// How long a connection may move nothing.
+    /// How long a peer may acknowledge nothing before its connection is closed.
     pub(super) stall_timeout: Duration,
     /// See [`set_own_addresses`](Self::set_own_addresses).
     pub(super) own_addresses: Vec<std::net::Ipv4Addr>,
@@ -52,7 +52,7 @@ pub struct PacketService {
     pub(super) security: Security,
     pub(super) lanes: Offers,
     pub(super) agenda: Agenda,
-    /// The connections that have ended since the last turn, and those that the last turn reports.
+    /// The connections that have ended since the last call of `turn`, and the ended connections which that call reports.
     pub(super) ended: Vec<ConnectionId>,
     reported_ends: Vec<ConnectionId>,
     pub(super) stats: NetStats,
@@ -61,7 +61,7 @@ pub struct PacketService {
 /// The first message on a new connection.
 #[derive(Debug)]
 pub(super) struct Greeting {
-    /// Every message that can carry it does.
+    /// The announcement is attached to every message that can carry it.
     pub(super) announcement: Announcement,
     pub(super) message: Message,
     pub(super) frame: Frame,
@@ -117,17 +117,17 @@ impl PacketService {
         self.security = Security::new(tls);
     }
 
-    /// Sets after what time a new connection is replaced whose peer acknowledges nothing, whether it is busy or idle.
+    /// Sets how long a peer may acknowledge nothing before its connection, busy or idle, is replaced. Applies to new connections.
     pub const fn set_stall_timeout(&mut self, timeout: Duration) {
         self.stall_timeout = timeout;
     }
 
-    /// The members with which a long packet has advanced since the last call.
+    /// The members to or from which a long packet has made progress since the last call.
     pub fn take_moving(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.reception.moving)
     }
 
-    /// Sets whether [`wait`](Self::wait) looks for events all the time, and never sleeps.
+    /// Sets whether [`wait`](Self::wait) busy-polls all the time, and never sleeps.
     pub const fn set_polling(&mut self, yes: bool) {
         self.poller.set_spinning(yes);
     }
@@ -205,7 +205,7 @@ impl PacketService {
         Ok(())
     }
 
-    /// The announcements of the last turn. There is one entry for each message that can carry one, in the order of
+    /// The announcements received in the last [`turn`](Self::turn). There is one entry for each message that can carry one, in the order of
     /// the messages.
     pub fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
         self.reception.take_announcements()
@@ -235,7 +235,7 @@ impl PacketService {
         self.peers.iter().map(link).collect()
     }
 
-    /// Whether a peer is connected that does not announce itself. It is a legacy replica, or has not answered yet.
+    /// Whether any connected peer has not announced itself. Such a peer is a legacy replica, or has not answered yet.
     pub fn has_legacy_peers(&self) -> bool {
         self.peers.iter().any(|peer| {
             peer.connected && peer.address().is_some_and(|address| self.reception.features(address).is_none())
@@ -282,8 +282,8 @@ impl PacketService {
         self.reported_ends = std::mem::take(&mut self.ended);
     }
 
-    /// The connections that have ended in the last turn, or between it and the turn before. No later event names them. A lane ends
-    /// with its connection, and its packets have the number of that connection.
+    /// The connections that have ended during the last call of [`turn`](Self::turn), or between that call and the previous call. No later
+    /// event names them. A lane ends with its connection, and its packets have the number of that connection.
     pub fn take_ended(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.reported_ends)
     }

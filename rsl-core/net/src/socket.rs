@@ -16,7 +16,7 @@ const BACKLOG: i32 = 1024;
 /// The interval at which a pause checks the stop flag.
 const PAUSE_SLICE: Duration = Duration::from_millis(50);
 
-/// How long a connection may move nothing, where no replica says otherwise.
+/// The default for how long a peer may acknowledge nothing before its connection is closed.
 pub(super) const STALL: Duration = Duration::from_secs(5);
 
 /// This flag prevents SIGPIPE, which would end a C or C++ program. Rust's `write_vectored` does not set it.
@@ -84,8 +84,8 @@ pub(super) fn write_in_time(socket: &Socket, slices: &[IoSlice<'_>]) -> io::Resu
 /// The functions that get and set one timeout of a socket.
 type Timeout = (fn(&Socket) -> io::Result<Option<Duration>>, fn(&Socket, Option<Duration>) -> io::Result<()>);
 
-/// Makes a call that the socket's timeout ends, also if signals interrupt it. A plain repeat would get the whole timeout again, which never
-/// passes while a profiler signals the thread.
+/// Repeats `call` when a signal interrupts it, but only for the rest of the socket's timeout. A plain retry would restart the timeout,
+/// which would then never expire while a profiler signals the thread.
 fn in_time(
     socket: &Socket,
     (get, set): Timeout,
@@ -102,7 +102,7 @@ fn in_time(
     let timeout = get(socket)?;
     while is_interrupted(&result) {
         result = match timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())) {
-            // A timeout of zero would mean none.
+            // A timeout of zero would mean no time limit.
             Some(left) if left < Duration::from_millis(1) => Err(io::ErrorKind::WouldBlock.into()),
             left => set(socket, left).and_then(|()| call()),
         };
@@ -203,8 +203,8 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     Ok(socket.into())
 }
 
-/// The address from which a replica that listens on all addresses calls `remote`, if the system would choose another one. `listed` are the
-/// addresses of its host name, and peers accept its messages only from those.
+/// Selects the source address for connecting to `remote`, for a replica that listens on all addresses. `listed` are the addresses of its
+/// host name, and peers accept its messages only from these addresses. `None` leaves the choice to the system.
 pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option<Ipv4Addr> {
     let (first, remote) = (real_ip(*listed.first()?), real(remote));
     let any: IpAddr =
@@ -221,8 +221,8 @@ pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option
     listed.iter().copied().find(fits)
 }
 
-/// Whether `listed` is in a network that is at least as near to `remote` as that of `usual`. A name may lead to another network here than
-/// at the peers, such as to loopback.
+/// Whether `listed` is in a network that is at least as near to `remote` as the network of `usual`. A host name may resolve to another
+/// network here than at the peers, such as to loopback.
 fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     let common_bits = |ip| match (ip, remote) {
         (IpAddr::V4(ip), IpAddr::V4(remote)) => {
@@ -236,7 +236,7 @@ fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     listed.is_loopback() == remote.is_loopback() && common_bits(listed) >= common_bits(usual)
 }
 
-/// Lets a connection fail when the peer has acknowledged nothing for `limit`. An idle one is probed, which also keeps it known to
+/// Makes a connection fail when the peer has acknowledged nothing for `limit`. An idle connection is probed, which also keeps it known to
 /// firewalls. Linux itself would retry for a quarter of an hour. Windows gives up after about 20 s, or ten probes.
 pub(super) fn watch(socket: &mio::net::TcpStream, limit: Duration) {
     let second = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! When the packet service has work: events of sockets and lanes, wake-ups and timers.
+//! Decides when the packet service needs a *turn*, one pass of its poll loop. The causes are: events of sockets and lanes, wake-ups and
+//! timers.
 
 use std::io;
 use std::time::Duration;
@@ -11,34 +12,34 @@ use super::poller::TOKENS;
 use super::service::PacketService;
 use crate::types::Instant;
 
-/// The longest time in which turns skip the connections. Offers of lanes have no timer, and need such a turn.
+/// The longest time for which the poll loop may skip the connections. Offers of lanes have no timer, so they rely on this regular visit.
 const LONGEST_SKIP: Duration = Duration::from_millis(100);
 
-/// What a turn or flush has to do. More than half of a replica's turns come from its log and its application. With many replicas
-/// in a process, looking at the connections in those would cost a tenth of the processor time, for cache misses.
+/// The pending work for the next `turn` or `flush`. The log and the application cause more than half of a replica's calls of `turn`. With
+/// many replicas in a process, visiting the connections in those calls would cost a tenth of the processor time in cache misses.
 #[derive(Debug, Default)]
 pub(super) struct Agenda {
     /// A socket or lane is ready, or a setting has changed.
     pub(super) has_news: bool,
     /// A packet was submitted after the last write.
     pub(super) has_packets: bool,
-    /// The last turn or write has left work, so the next turn follows at once.
+    /// The last `turn` or `write` has left work undone, so `turn` must be called again at once.
     pub(super) unfinished: bool,
-    /// The first timer of all connections, as of the last write. Only turns and packets add timers, and a write follows both.
+    /// The earliest timer of all connections, as of the last write. Only `turn` and submitted packets add timers, and a write follows both.
     timer: Option<Instant>,
-    /// The time of the last turn that looked at the connections.
+    /// When `turn` last visited the connections.
     looked_at: Instant,
 }
 
 impl Agenda {
-    /// The first turn is due at once.
+    /// The first call of `turn` is due at once.
     pub(super) fn new() -> Agenda {
         Agenda { unfinished: true, ..Agenda::default() }
     }
 }
 
 impl PacketService {
-    /// Whether this turn has to look at the connections. If so, the news count as handled.
+    /// Whether this call of `turn` has to visit the connections. If so, the flags for pending work are cleared.
     pub(super) fn begin_turn(&mut self, now: Instant) -> bool {
         let is_due = self.agenda.has_news
             || self.deadline().is_some_and(|deadline| deadline <= now)
@@ -49,7 +50,7 @@ impl PacketService {
         is_due
     }
 
-    /// When the next turn is due without traffic. A past time means at once, `None` means never.
+    /// When the next [`turn`](Self::turn) is due without traffic. A past time means at once, `None` means never.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.agenda.unfinished || self.agenda.has_packets {
@@ -59,7 +60,7 @@ impl PacketService {
         }
     }
 
-    /// Notes the first timer, after all queues were written.
+    /// Notes the earliest timer, after all queues were written.
     pub(super) fn written(&mut self) {
         let mut deadline = self.listener.deadline();
         let mut note = |at: Option<Instant>| deadline = deadline.into_iter().chain(at).min();
@@ -89,7 +90,7 @@ impl PacketService {
         Ok(())
     }
 
-    /// Notes that a socket is ready. The next turn handles it.
+    /// Notes that a socket is ready. The next [`turn`](Self::turn) handles it.
     pub fn ready(&mut self, event: &Event) {
         self.agenda.has_news = true;
         let token = event.token();
@@ -106,7 +107,7 @@ impl PacketService {
         }
     }
 
-    /// Notes that the lane with this token is ready. The next turn handles it.
+    /// Notes that the lane with this token is ready. The next [`turn`](Self::turn) handles it.
     pub fn lane_ready(&mut self, token: Token) {
         self.agenda.has_news = true;
         self.connection(token.0 - 1)

@@ -1,4 +1,5 @@
-//! What a start takes out of a log or a journal is kept in files of its own. None of them is ever overwritten or deleted [HARD-374].
+//! Keeps the data that a starting replica removes from a log or a journal in separate files. These files are never overwritten or deleted
+//! [HARD-374].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ pub(super) const SET_ASIDE: &str = ".unreachable";
 /// The number of bytes that are copied at a time.
 const PIECE: u64 = 1 << 20;
 
-/// The first name for this file, or a part of it, that is free: `N.log.unreachable`, then `N.log.2.unreachable` and so on.
+/// The first free name for setting `file`, or a part of it, aside: `N.log.unreachable`, then `N.log.2.unreachable` and so on.
 fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     let mut path = with_suffix(file, SET_ASIDE);
     for number in 2u64.. {
@@ -26,7 +27,7 @@ fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Sets a whole file aside. That is durable after a sync of its directory.
+/// Sets a whole file aside. The rename is durable after a sync of its directory.
 pub(super) fn set_aside(disk: &dyn Disk, file: &Path) -> io::Result<()> {
     disk.rename(file, &unused_name(disk, file)?)
 }
@@ -41,7 +42,8 @@ impl Directory {
         self.disk.sync_dir(self.path())
     }
 
-    /// Copies what follows the last record of a log, before the start cuts that off. `has_records`: complete ones are in there.
+    /// Copies the bytes after the last record of a log, before the replica truncates them. `has_records` says whether these bytes contain
+    /// complete records.
     pub(super) fn keep_tail(&self, log: &Path, end: &LogEnd, has_records: bool) -> io::Result<()> {
         if matches!(end.tail, Tail::Clean | Tail::Zeros) {
             return Ok(());
@@ -83,7 +85,7 @@ fn read_piece(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Vec<u8>>
     read_exact_at(file, offset, &mut piece).map(|()| piece)
 }
 
-/// The end of the last page after `start` that is not blank. A log may have megabytes of zeroes ahead.
+/// The end of the last page after `start` that is not blank. A log may end in megabytes of preallocated zeroes.
 fn end_of_data(file: &dyn DiskFile, start: u64) -> io::Result<u64> {
     let (size, mut offset, mut end) = (file.size()?, start, start);
     while offset < size {

@@ -24,10 +24,10 @@ pub enum CheckpointError {
     /// The header is not valid [STOR-37].
     #[error(transparent)]
     Header(#[from] HeaderError),
-    /// The file is too short for its body, or its last block is [STOR-45].
+    /// The file is too short for its body, or its last block is too short [STOR-45].
     #[error(transparent)]
     Body(#[from] BodyError),
-    /// The file has another size than its header says [STOR-45].
+    /// The size of the file differs from the size in its header [STOR-45].
     #[error("the file has {found} bytes, its header says {expected}")]
     Size {
         /// The size in the header.
@@ -35,7 +35,7 @@ pub enum CheckpointError {
         /// The size of the file.
         found: u64,
     },
-    /// The file holds the state of another decree than its name [HARD-48].
+    /// The decree in the header differs from the decree in the file name [HARD-48].
     #[error("the file holds the state after decree {found}, not {expected}")]
     Decree {
         /// The decree in the file name, or the requested one.
@@ -308,7 +308,7 @@ impl Read for CheckpointReader {
 }
 
 impl Seek for CheckpointReader {
-    /// A read after the end of the state returns the end [HARD-56].
+    /// A position beyond the end of the state is allowed. A read from there returns no bytes [HARD-56].
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let target = match to {
             SeekFrom::Start(position) => Some(position),

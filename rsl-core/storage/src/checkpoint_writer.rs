@@ -144,9 +144,9 @@ pub(super) struct Scratch<'a> {
     file: Arc<dyn DiskFile>,
     /// Bytes written since the last sync.
     unsynced: usize,
-    /// It stays when its stream breaks off.
+    /// Whether the file is kept if the transfer is interrupted.
     is_resumable: bool,
-    /// It is published, or is kept for another stream.
+    /// Whether the file is kept when this value is dropped, because it is published or is needed later.
     stays: bool,
 }
 
@@ -189,7 +189,8 @@ impl<'a> Scratch<'a> {
             self.directory.remember(Promise { promised, relearn: None })?;
         }
         if is_made(reader.header()) {
-            // A copy of it is not the word of this member's operator [V7-48].
+            // A tool has made this checkpoint. Mark it as a copy, so that it does not count as an order from this member's operator
+            // [V7-48].
             self.directory.replace(&copy_mark(decree), &[])?;
         }
         let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
@@ -221,10 +222,11 @@ impl<'a> Scratch<'a> {
     }
 }
 
-/// Begins a state that a build of a service has saved before the set had its version. That version follows [V7-63].
+/// The prefix of a state that a build of a service saved before the set was upgraded to that build's version. The version number follows
+/// the prefix [V7-63].
 pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
-/// As many bytes of a state as that mark has.
+/// Reads the first bytes of a state: enough for [`SAVED_BY`] and the version number.
 pub(super) fn beginning(state: CheckpointReader) -> Vec<u8> {
     let mut bytes = Vec::new();
     // A state that cannot be read has no mark.
@@ -252,13 +254,13 @@ impl Drop for Scratch<'_> {
 
 /// A checkpoint that is removed when this is dropped.
 pub struct TemporaryCheckpoint<'a> {
-    /// Reads it.
+    /// Reads the checkpoint.
     pub reader: CheckpointReader,
     scratch: Scratch<'a>,
 }
 
 impl TemporaryCheckpoint<'_> {
-    /// Where it is.
+    /// The path of the file.
     #[must_use]
     pub fn path(&self) -> &std::path::Path {
         &self.scratch.path
@@ -271,7 +273,8 @@ impl TemporaryCheckpoint<'_> {
     }
 }
 
-/// A complete checkpoint in `Temp`, which another thread may read and publish. If it is dropped, the next start deletes it [STOR-3].
+/// A complete checkpoint in `Temp`, which another thread may read and publish. If this value is dropped, the file is deleted at the next
+/// start [STOR-3].
 pub struct UnpublishedCheckpoint {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -280,24 +283,24 @@ pub struct UnpublishedCheckpoint {
 }
 
 impl UnpublishedCheckpoint {
-    /// Opens it for reading.
+    /// Opens the checkpoint for reading.
     ///
     /// # Errors
-    /// Those of [`CheckpointReader::new`].
+    /// Like [`CheckpointReader::new`].
     pub fn reader(&self) -> Result<CheckpointReader, PublishError> {
         Ok(CheckpointReader::new(Arc::clone(&self.file))?)
     }
 
-    /// Publishes it like [`CheckpointWriter::finish`].
+    /// Publishes the checkpoint like [`CheckpointWriter::finish`].
     ///
     /// # Errors
-    /// The same.
+    /// Like [`CheckpointWriter::finish`].
     pub fn publish(self, directory: &Directory) -> Result<CheckpointInfo, PublishError> {
         let (decree, promised) = (self.decree, self.promised);
         self.into_scratch(directory).publish(decree, promised)
     }
 
-    /// Deletes it.
+    /// Deletes the checkpoint.
     pub fn discard(self, directory: &Directory) {
         drop(self.into_scratch(directory));
     }
@@ -327,7 +330,7 @@ pub struct CheckpointWriter<'a> {
     /// Data of the incomplete block.
     block: Vec<u8>,
     sum: Checksum,
-    /// The file offset of that block.
+    /// The file offset of the incomplete block.
     offset: u64,
     error: Option<io::ErrorKind>,
 }
@@ -384,7 +387,7 @@ impl<'a> CheckpointWriter<'a> {
     /// Completes the file, and leaves the rest of [`finish`](Self::finish) for later.
     ///
     /// # Errors
-    /// When that or an earlier write fails.
+    /// When completing the file fails, or an earlier write has failed.
     pub fn finish_later(mut self) -> Result<UnpublishedCheckpoint, PublishError> {
         self.complete()?;
         self.scratch.stays = true;
@@ -399,7 +402,7 @@ impl<'a> CheckpointWriter<'a> {
     /// Completes the file, and leaves it in `Temp` to be read once.
     ///
     /// # Errors
-    /// When that or an earlier write fails.
+    /// When completing the file fails, or an earlier write has failed.
     pub fn finish_temporary(mut self) -> Result<TemporaryCheckpoint<'a>, PublishError> {
         self.complete()?;
         Ok(TemporaryCheckpoint {
@@ -470,7 +473,7 @@ impl Write for CheckpointWriter<'_> {
 pub struct CopyRequest {
     /// The decree of the requested checkpoint.
     pub decree: Decree,
-    /// The announced file size; 0 = unknown, which only checkpoint 0 may be [HARD-47].
+    /// The announced file size. 0 means unknown, which is allowed only for checkpoint 0 [HARD-47].
     pub size: u64,
     /// The highest ballot of the copy is raised to this value [STOR-53].
     pub promised: Ballot,
@@ -478,8 +481,7 @@ pub struct CopyRequest {
     pub max_header: u64,
 }
 
-/// Copies a checkpoint from a learn stream and publishes it [STOR-53] [XFER-23]. The reader handles timeouts: any
-/// error of it ends the copy.
+/// Copies a checkpoint from a learn stream and publishes it [STOR-53] [XFER-23]. The reader handles timeouts: any read error ends the copy.
 ///
 /// # Errors
 /// When the source fails or sends other data than requested, or the disk fails. No part of the file remains.
@@ -546,7 +548,8 @@ fn expected_size(header: &CheckpointHeader, announced: u64) -> Result<Option<u64
             Err(PublishError::Announced { announced, header })
         }
         Some(header) => Ok(Some(header)),
-        // Only the run that has written the checkpoint of a bootstrap does not know its size [HARD-47].
+        // The size may be unknown only for the checkpoint of a bootstrap: the process that wrote that file does not know its size
+        // [HARD-47].
         None if announced == 0 && header.executed != Decree::ZERO => Err(PublishError::UnknownSize),
         None => Ok((announced != 0).then_some(announced)),
     }

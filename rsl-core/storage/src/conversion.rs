@@ -67,7 +67,7 @@ enum Change {
         votes: usize,
     },
     FirstRecord(Decree),
-    /// A file that is only true for the old set.
+    /// Removes a file that applies only to the old set.
     OldSet(&'static str),
     /// The identity of the new set takes the place of the old one.
     NewSet(Lineage),
@@ -105,7 +105,7 @@ pub struct ConversionPlan {
     changes: Vec<Change>,
     /// New members of the logged reconfigurations.
     sets: BTreeMap<Decree, MemberSet>,
-    /// What a start finds before the changes. `None` if the journal is the only one.
+    /// The history that a replica would start with before the changes. `None` if the conversion only detaches the journal.
     before: Option<History>,
     /// What prevents the conversion, one line for each problem.
     pub problems: Vec<String>,
@@ -140,14 +140,14 @@ impl<'a> Conversion<'a> {
     pub fn plan(&self) -> io::Result<ConversionPlan> {
         let mut plan = ConversionPlan::default();
         if read_journal_mark(&**self.disk, self.dir)?.is_some() {
-            // First of all: a later start would repeat the journal's writes in logs that have changed.
+            // Detach the journal first. Otherwise a replica that starts later would repeat the journal's writes in logs that have changed.
             plan.changes.push(Change::Journal);
             if self.changes_history() && missing_from_logs(&**self.disk, self.dir)? > 0 {
                 plan.problems.push("the newest records are only in the journal".to_owned());
             }
         }
         let listing = Listing::read(&**self.disk, self.dir)?;
-        // A file that cannot be read says nothing, so the guard stays then.
+        // If a file cannot be read, the guard against legacy programs may still be needed, so it stays.
         if listing.has(LEGACY_GUARD_FILE) && matches!(LegacyBarrier::find(&**self.disk, self.dir), Ok(None)) {
             plan.changes.push(Change::Guard);
         }
@@ -186,7 +186,8 @@ impl<'a> Conversion<'a> {
             }
         }
         if let Some(members) = &self.members {
-            // A start that finds no record after the checkpoint would take the logs for lost, and wait for the other members.
+            // Without a record after the checkpoint, a starting replica would conclude that its logs are lost, and wait for the other
+            // members.
             plan.changes
                 .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
             let lineage = self.new_lineage(members, history.start.accepted.decree());
@@ -203,8 +204,8 @@ impl<'a> Conversion<'a> {
         Ok(plan)
     }
 
-    /// The history of the new set, which is the same for all directories of the old one. Without an old identity, the new set agrees on
-    /// one as a legacy set does.
+    /// The lineage of the new set. All directories of the old set derive the same value. `None` if the old set has no identity: the new set
+    /// then agrees on an identity as a legacy set does.
     fn new_lineage(&self, members: &[Node], fork: Decree) -> Option<Lineage> {
         let mut old = read_lineage(&**self.disk, self.dir).ok().flatten()?;
         let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
@@ -216,7 +217,7 @@ impl<'a> Conversion<'a> {
         Some(old.fork(SetId::derived(checksum(&parent), checksum_of_ids(&parent, members)), fork))
     }
 
-    /// Whether there is more to do than to leave the journal.
+    /// Whether the conversion does more than detach the directory from its journal.
     pub(super) fn changes_history(&self) -> bool {
         self.truncate
             || self.members.is_some()
@@ -325,7 +326,7 @@ impl<'a> Conversion<'a> {
             None => old,
         };
         let to = self.checkpoint_version;
-        // Version 4 is the layout of 5 and 6, too.
+        // Versions 4, 5 and 6 share one layout.
         let to =
             to.filter(|to| to.has_string_ids() != header.version.has_string_ids() || header.version < *to);
         let proposed = header.next_vote.reconfiguration().zip(self.members.as_ref());
@@ -340,10 +341,11 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Makes the planned changes, then reads the directory as a start would, and compares. The caller holds its lock.
+    /// Makes the planned changes, then checks the result by reading the directory as a starting replica would. The caller holds the lock of
+    /// the directory.
     ///
     /// # Errors
-    /// When the disk fails, or a start does not find what it should.
+    /// When the disk fails, or a replica would not start with the expected history.
     pub fn perform(&self, plan: &ConversionPlan) -> io::Result<()> {
         let disk = &**self.disk;
         let directory =
@@ -353,7 +355,8 @@ impl<'a> Conversion<'a> {
         if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
             && let Some(checkpoint) = start.checkpoint
         {
-            // Until now the mark of the loss has told a start that the checkpoint may be ahead of the logs [V7-21].
+            // The mark of lost data, which is removed below, allowed the checkpoint to be ahead of the logs. The copy mark takes over that
+            // role [V7-21].
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
         for change in &plan.changes {
@@ -369,7 +372,7 @@ impl<'a> Conversion<'a> {
                     self.write_first_record(&directory, member, version)?;
                 }
                 Change::Journal => recover_from_journal(disk, self.dir)?,
-                // These follow after all others.
+                // The guard and the files that record a loss are handled after all other changes.
                 Change::Guard => {}
                 Change::OldSet(name) if LOSS_FILES.contains(name) => {}
                 Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
@@ -383,10 +386,11 @@ impl<'a> Conversion<'a> {
             disk.sync_dir(self.dir)?;
         }
         if History::of_owner(self.disk, self.dir).is_ok_and(|history| history.start.relearn.is_none()) {
-            // Earlier releases keep the mark of votes that they have learned again. It would keep legacy out.
+            // Earlier releases keep the relearn mark after they have learned the votes again. The mark would keep a legacy program from
+            // starting.
             directory.finish_relearning()?;
         }
-        // Last: after an interruption the directory must not vote among its old members.
+        // This step comes last: if the conversion is interrupted, the replica must not vote among its old members.
         if self.members.is_some() { directory.forget_loss() } else { directory.update_guard() }?;
         self.check(plan).map_err(wrong_result)
     }
@@ -418,7 +422,7 @@ impl<'a> Conversion<'a> {
 
     fn check(&self, plan: &ConversionPlan) -> io::Result<()> {
         let Some(before) = &plan.before else {
-            // Only the journal was left. Whether the other files allow a start has not changed by that.
+            // The conversion has only detached the journal. That does not affect whether a replica can start from the other files.
             return require_equal(
                 "the use of a journal",
                 read_journal_mark(&**self.disk, self.dir)?.is_some(),
@@ -431,13 +435,13 @@ impl<'a> Conversion<'a> {
             require_equal("what has to be learned again", after.start.relearn, before.start.relearn)?;
             return after.require_same_as(before);
         };
-        // A start depends on whether the checkpoint is the member's own.
+        // Check each member, because a replica treats its own checkpoint differently from a copied one.
         for node in members {
             let after = History::of_new_member(self.disk, self.dir, node.id)?;
             after.require_same_as(before)?;
             let proposed = after.tail.iter().filter_map(|vote| vote.reconfiguration());
             let sets = proposed.chain([&after.start.voting_configuration.members]);
-            // Without a checkpoint or a logged change, the start names the members.
+            // Without a checkpoint or a logged change, the files name no members: the caller supplies them at startup.
             for set in sets.filter(|set| !set.nodes.is_empty() && self.log_members.is_empty()) {
                 require_members(set, members)?;
             }

@@ -20,7 +20,7 @@ use crate::types::{Ballot, Decree, MemberId, Position};
 /// The maximum size of a promise file.
 const MAX_PROMISE_FILE: usize = 4096;
 
-/// The files that say what a directory may have lost, and what an operator has said about that.
+/// The files that record what data a directory may have lost, and whether an operator has vouched for it.
 pub(super) const LOSS_FILES: [&str; 3] = [PROGRESS_FILE, VOUCH_FILE, PROMISE_FILE];
 
 /// Why a directory cannot be used.
@@ -115,8 +115,7 @@ pub(super) fn parent(path: &Path) -> &Path {
 /// Syncs the parent of a directory, because the directory may be new and its name not durable.
 pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.sync_dir(parent(path)) {
-        // A process that may not read the parent did not create the directory. The process that did has long synced
-        // it.
+        // A process that may not read the parent did not create the directory. The creator of the directory synced the parent long ago.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         result => result,
     }
@@ -125,17 +124,18 @@ pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// A data directory in use. Opening it creates missing directories, takes the lock and empties `Temp`.
 pub struct Directory {
     pub(super) disk: Arc<dyn Disk>,
-    /// The disk on which the path may lead elsewhere, if the other one [holds](Disk::hold) the directory.
+    /// The original disk, which resolves the path on every call and so may reach another directory. It is set only if `disk`
+    /// [holds](Disk::hold) the directory.
     pub(super) by_path: Option<Arc<dyn Disk>>,
     path: PathBuf,
     temp: PathBuf,
     next_temp: AtomicU64,
-    /// Held while the promise file, the guard or a reason for it changes, because several threads do that.
+    /// Locked while the promise file, the guard file or a reason for the guard changes, because several threads make such changes.
     changing: Mutex<()>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
     pub(super) lock: Mutex<Option<Box<dyn DirLock>>>,
-    /// What the journal file has to say, while this run uses a journal.
+    /// The contents that `journal.dat` must have, while the replica uses a journal.
     pub(super) journal: Mutex<Option<JournalMark>>,
 }
 
@@ -198,7 +198,7 @@ impl Directory {
     ) -> Result<Directory, DirectoryError> {
         let mut directory = Directory::lock(disk, path)?;
         let disk = &*directory.disk;
-        // First, because the journal may be unreadable.
+        // Update the guard first, because the journal may be unreadable.
         guard::update(disk, path).map_err(failed(path))?;
         journal::recover(disk, path, earlier)
             .map_err(|source| DirectoryError::Journal { path: path.to_owned(), source })?;
@@ -227,7 +227,7 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            // Without that file, an earlier release would conclude that a legacy program has run here.
+            // Without `SIGN_FILE`, an earlier release would conclude that a legacy program has run here.
             if entry.is_file
                 && entry.name != SIGN_FILE
                 && super::partial_copy::source_in(&entry.name).is_none()
@@ -274,7 +274,8 @@ impl Directory {
         self.forget(&LOSS_FILES)
     }
 
-    /// Removes what is known of a history that the directory has none of. The doubt of an empty directory stays.
+    /// Removes the files that describe a history which the directory does not hold. Like any empty directory, it stays marked as possibly
+    /// incomplete.
     ///
     /// # Errors
     /// When the disk fails.
@@ -400,7 +401,7 @@ impl Directory {
         guard::update(&*self.disk, &self.path)
     }
 
-    /// Stores where the records of this run are made durable. Call it before the first record.
+    /// Stores which journal makes the log records durable from now on. Call it before the first record is written.
     ///
     /// # Errors
     /// When the disk fails.
@@ -428,7 +429,7 @@ impl Directory {
         drop(file);
         let replaced = written.and_then(|()| self.disk.rename(&temp, &self.path.join(name)));
         if let Err(error) = replaced {
-            // The temporary file is useless. If it cannot be removed, the next start deletes it.
+            // The temporary file is useless. If it cannot be removed, it is deleted at the next start.
             let _ = self.disk.remove(&temp);
             return Err(error);
         }
@@ -486,7 +487,7 @@ impl Listing {
         logs.chain(checkpoints).map(|name| name.to_string()).chain(self.copy_marks().map(copy_mark))
     }
 
-    /// The decrees of checkpoints that the logs before them do not lead to, such as those of another member.
+    /// The decrees of the checkpoints that do not follow from the earlier logs, such as checkpoints copied from another member.
     pub(super) fn copy_marks(&self) -> impl Iterator<Item = Decree> + '_ {
         self.entries.iter().filter_map(|entry| parse_copy_mark(&entry.name))
     }

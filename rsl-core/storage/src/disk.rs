@@ -26,7 +26,7 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// When the device fails. Some of the bytes may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Like [`write_at`](Self::write_at), but past the page cache if the system allows that. The bytes still need a sync.
+    /// Like [`write_at`](Self::write_at), but bypasses the page cache if the system allows that. The bytes still need a sync.
     ///
     /// # Errors
     /// Like [`write_at`](Self::write_at).
@@ -34,7 +34,7 @@ pub trait DiskFile: ReadAt + Send + Sync {
         self.write_at(offset, bytes)
     }
 
-    /// Like [`write_uncached`](Self::write_uncached), for bytes that lie in several places of the memory.
+    /// Like [`write_uncached`](Self::write_uncached), for bytes that are split across several buffers.
     ///
     /// # Errors
     /// Like [`write_at`](Self::write_at).
@@ -135,7 +135,7 @@ pub struct DirEntry {
 
 /// Keeps a directory locked until it is dropped.
 pub trait DirLock: Send + Sync {
-    /// What has become of the path that was locked. A system that cannot tell says that nothing has changed.
+    /// Checks what the locked path refers to now. A system that cannot check this reports that nothing has changed.
     fn place(&self) -> LockPlace {
         LockPlace::Held
     }
@@ -222,8 +222,8 @@ pub trait Disk: Send + Sync {
     /// When the lock is held or cannot be tried.
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError>;
 
-    /// The same disk, on which the paths below `directory` keep leading into the directory that has this path now: after it was
-    /// renamed, its volume was detached, or the process has changed its working directory. `None` if the disk cannot do that.
+    /// Returns a view of this disk that pins `directory`. Paths below it keep referring to the same directory, even after it is renamed,
+    /// its volume is detached, or the process changes its working directory. `None` if the disk does not support this.
     fn hold(&self, directory: &Path) -> Option<Arc<dyn Disk>> {
         let _ = directory;
         None

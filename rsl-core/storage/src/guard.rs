@@ -1,7 +1,7 @@
 //! The guard file, which keeps a legacy program from starting where it could lose or contradict acknowledged votes.
 //!
-//! The file exists while [`LegacyBarrier::find`] finds a reason. It is durable before a reason arises, and is removed only after
-//! the last one has durably gone. So a crash leaves at worst a needless file, and opening the directory corrects that.
+//! The file exists while [`LegacyBarrier::find`] finds a reason. It is durable before a reason arises, and is removed only after the last
+//! reason is durably removed. So a crash leaves at worst a needless file, and opening the directory corrects that.
 
 use std::fmt;
 use std::io::{self, Seek as _};
@@ -16,12 +16,12 @@ use super::stored_state::StoredPosition;
 use crate::format::{DirectoryRecord, FileName, JOURNAL_FILE, LEGACY_GUARD_FILE};
 use crate::types::Decree;
 
-/// For an operator who wonders why the old program fails. Only the name of the file counts.
+/// The text of the guard file, for an operator who wonders why the legacy program fails. Only the name of the file has an effect.
 const TEXT: &[u8] =
     b"This file keeps the legacy library from starting here: it could lose or contradict acknowledged votes.\n\
     Do not delete it. `rsl check-upgrade DIR` says why it is here, and what removes it.\n";
 
-/// Why a legacy program must not start in a directory. The text form also says what ends that.
+/// Why a legacy program must not start in a directory. The text form also says how to remove the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LegacyBarrier {
@@ -35,7 +35,7 @@ pub enum LegacyBarrier {
     NonVoting,
     /// The newest checkpoint only points to a state on disk.
     StateOnDisk,
-    /// The replica has stopped, because it has executed other requests than a majority.
+    /// The replica has stopped, because the requests that it executed differ from those of a majority.
     Differs,
 }
 
@@ -58,7 +58,8 @@ impl LegacyBarrier {
         LegacyBarrier::among(disk, dir, &Listing::read(disk, dir)?)
     }
 
-    /// The reason that the logs give. The identity file has it only after this release has run in that configuration.
+    /// The barrier that follows from the logs: a configuration with non-voting members. The identity file records that fact only after this
+    /// release has run in that configuration.
     #[must_use]
     pub fn in_history(start: &PlannedStart) -> Option<LegacyBarrier> {
         let mut sets =
@@ -105,7 +106,7 @@ impl LegacyBarrier {
         Ok(None)
     }
 
-    /// What is the case, and what ends it.
+    /// Two texts for the operator: the reason for the barrier, and the remedy.
     #[must_use]
     pub const fn texts(self) -> (&'static str, &'static str) {
         match self {
@@ -147,17 +148,17 @@ impl fmt::Display for LegacyBarrier {
 /// Makes the guard durable. Call it before a reason arises.
 pub(super) fn raise(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match disk.open(&dir.join(LEGACY_GUARD_FILE), OpenMode::Create) {
-        // An earlier process may have created it without a sync.
+        // An earlier process may have created the guard file without a sync.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         created => created?.write_at(0, TEXT)?,
     }
     disk.sync_dir(dir)
 }
 
-/// Creates or removes the guard, as the other files demand. Nothing may give a new reason meanwhile.
+/// Creates or removes the guard, as the other files demand. No new reason for the guard may arise meanwhile.
 pub(super) fn update(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let listing = Listing::read(disk, dir)?;
-    // A file that cannot be read says nothing. The guard stays as it is, and whoever needs that file reports it.
+    // If a file cannot be read, the guard stays as it is. The code that needs the file reports the error.
     let Ok(barrier) = LegacyBarrier::among(disk, dir, &listing) else { return Ok(()) };
     match (barrier, listing.has(LEGACY_GUARD_FILE)) {
         (Some(_), false) => raise(disk, dir),

@@ -80,8 +80,7 @@ pub(super) fn is_placeholder(header: &CheckpointHeader) -> bool {
     vote.ballot == Ballot::EMPTY && vote.configuration == 0
 }
 
-/// Checks a header against the other checkpoints of its directory. `given` are the members that the caller of the
-/// start names.
+/// Checks a header against the other checkpoints of its directory. `given` are the members that the caller supplies at startup.
 ///
 /// An operator may have changed the members in one file on purpose. Therefore only a difference of a single bit
 /// counts as damage, and not even that if the set `is_intended`: see [`intent_mark`].
@@ -135,8 +134,8 @@ pub(super) fn check_beside(
     )
 }
 
-/// The name of an empty file that says: an operator has chosen the members of this header, although another checkpoint has
-/// the same ones but for one bit. It holds for later checkpoints with these members, too.
+/// The name of an empty marker file. The file records that an operator chose the members in this header, although they differ in only one
+/// bit from the members in another checkpoint. It also applies to later checkpoints with these members.
 pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
     let mut bytes = BytesMut::new();
     encode_member_set(

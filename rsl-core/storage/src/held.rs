@@ -1,4 +1,4 @@
-//! A directory of the operating system that is reached through an open descriptor, wherever its path leads later [HARD-399].
+//! Accesses a directory through an open descriptor, so that it stays reachable even if its path later refers to something else [HARD-399].
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,7 @@ use super::os::{OsDisk, examine};
 use super::sys;
 use crate::limits;
 
-/// The file system, in which paths below `path` lead into one directory.
+/// A view of the file system in which paths below `path` always resolve inside the open `directory`.
 #[derive(Debug)]
 pub(super) struct Held {
     path: PathBuf,
@@ -56,7 +56,7 @@ impl Disk for Held {
         self.open_with(path, OFlags::RDONLY)
     }
 
-    /// `/proc/self` would be that of the main thread, which may have ended.
+    /// `/proc/self` would refer to the main thread, which may have ended.
     fn real_path(&self, path: &Path) -> PathBuf {
         let through = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));
         path.strip_prefix(&self.path).map_or_else(|_| path.to_owned(), |rest| through.join(rest))

@@ -1,4 +1,4 @@
-//! What a start finds in a directory, in a form that a tool can compare before and after it writes.
+//! The history that a replica would start with, in a form that a tool can compare before and after it changes the directory.
 
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::format::Progress;
 use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Checksum, Vote};
 
-/// The result of a start that writes nothing.
+/// The result of a simulated start, which writes nothing.
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) start: PlannedStart,
@@ -36,7 +36,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Reads `dir` as the start of `member` would. `usable` is that of [`plan()`](super::plan()).
+    /// Reads `dir` as `member` would at startup. For `usable`, see [`plan()`](super::plan()).
     pub(super) fn read(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -58,7 +58,7 @@ impl History {
         History::read_with(disk, dir, &settings, Help::None, usable)
     }
 
-    /// Reads `dir` as the start of a member of a new set would. Fails if that would not vote at once.
+    /// Reads `dir` as a member of a new set would at startup. Fails if the member could not vote at once.
     pub(super) fn of_new_member(disk: &Arc<dyn Disk>, dir: &Path, member: MemberId) -> io::Result<History> {
         let history = History::read_with(
             disk,
@@ -104,7 +104,7 @@ impl History {
         Ok(History { start, notes: plan.notes, tail, saved_next, version, contents: sum.value() })
     }
 
-    /// Reads `dir` as the start of its own member would, whose application loads every sound checkpoint.
+    /// Reads `dir` as its own member would at startup, assuming that the application loads every intact checkpoint.
     pub(super) fn of_owner(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<History> {
         History::read(disk, dir, owner(&**disk, dir), &mut |_| true)
     }
@@ -131,7 +131,7 @@ impl History {
         require_equal("the checksum of state and requests", self.contents, before.contents)
     }
 
-    /// Fails unless a start ends here where it ends in `before`, with the same state and requests.
+    /// Fails unless this history ends at the same position as `before`, with the same state and requests.
     pub(super) fn require_same_as(&self, before: &History) -> io::Result<()> {
         let (now, then) = (&self.start, &before.start);
         require_equal("the last executed decree", now.executed, then.executed)?;
@@ -139,7 +139,8 @@ impl History {
         self.require_contents_of(before)
     }
 
-    /// Why no new set may begin here: the files hold more than a start reaches, and nobody is left to learn it from.
+    /// Returns an error text if the files hold more history than a replica can replay. No new set may begin from them then, because no
+    /// member is left to supply the rest.
     pub(super) fn unreached(&self) -> Option<String> {
         let holds_more = |note: &&Note| match note {
             Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),
@@ -150,7 +151,7 @@ impl History {
     }
 }
 
-/// Fails unless a start finds what a tool has meant to write.
+/// Fails unless the value that was read back equals the value that the tool meant to write.
 pub(super) fn require_equal<T: PartialEq + std::fmt::Debug>(
     what: &str,
     found: T,
@@ -167,12 +168,12 @@ pub(super) fn wrong_result(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the result must not be used: {error}"))
 }
 
-/// The member that a directory belongs to. Legacy directories do not say.
+/// The member that a directory belongs to. Legacy directories do not record it.
 pub(super) fn owner(disk: &dyn Disk, dir: &Path) -> MemberId {
     read_identity(disk, dir).ok().flatten().map_or(MemberId::EMPTY, |identity| identity.member)
 }
 
-/// Opens the log for appending as a start does, which may begin a new file.
+/// Opens the log for appending as a starting replica does. This may begin a new file.
 pub(super) fn open_log(
     directory: &Directory,
     member: MemberId,
@@ -188,7 +189,7 @@ pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSet
     RestoreSettings {
         member,
         version,
-        // A caller names some; which ones makes no difference to the history.
+        // Assume that the caller supplies members. The history does not depend on who they are.
         initial_members: Some(Arc::default()),
         retention: Retention::default(),
         refuse_damaged_tail: false,

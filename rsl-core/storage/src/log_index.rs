@@ -17,8 +17,8 @@ use crate::wire::Vote;
 pub struct LogIndex {
     directory: PathBuf,
     files: RwLock<VecDeque<IndexedLog>>,
-    /// The files before those, which only learners read and which may be deleted at any time. `None`: they are not served
-    /// [XFER-54]. It is locked after `files`.
+    /// The logs older than `files`, which only learners read and which may be deleted at any time. `None`: they are not served [XFER-54].
+    /// Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
     /// No transfer begins at this decree or before it.
     unserved: OnceLock<Decree>,
@@ -185,7 +185,7 @@ impl LogIndex {
         }
     }
 
-    /// Serves only the votes after a copied checkpoint. A learner would take those before it for chosen ones [V7-18].
+    /// Serves only the votes after a copied checkpoint. A learner would wrongly treat the votes before the checkpoint as chosen [V7-18].
     pub(super) fn serve_after(&self, copied: Decree) {
         self.unserved.get_or_init(|| copied);
     }
@@ -202,7 +202,7 @@ impl LogIndex {
         self.older.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves these files, which lead up to the oldest one, and from now on every file until it is deleted.
+    /// Also serves `logs`, which directly precede the oldest indexed file. From now on, every file is served until it is deleted.
     pub(super) fn serve_older(&self, logs: VecDeque<IndexedLog>) {
         *self.older() = Some(logs);
     }
@@ -212,12 +212,12 @@ impl LogIndex {
         self.older().iter().flatten().map(IndexedLog::info).collect()
     }
 
-    /// One of the files that only learners read is gone or damaged. Those before it lead nowhere.
+    /// Stops serving the older log `through`, which is deleted or damaged. The logs before it are dropped too, because a gap follows them.
     pub fn drop_older(&self, through: Decree) {
         self.older().iter_mut().for_each(|older| older.retain(|log| log.name > through));
     }
 
-    /// The first decree at which a transfer can begin. `None` without votes, and unless files are served until they are deleted.
+    /// The first decree at which a transfer can begin. `None` if there are no votes, or if serving older logs is not enabled.
     pub fn first_served(&self) -> Option<Decree> {
         let (files, older) = (self.read(), self.older());
         let first = older.as_ref()?.iter().chain(&*files).find(|log| log.last().is_some())?.first;

@@ -82,7 +82,7 @@ fn scan(
             Err(fault) => return Err(LogUpdateError::Damaged { path: path.to_owned(), fault }),
         }
     };
-    // A start learns such records again before it votes. Without them it would not know that it has to.
+    // Complete records after the damage must stay. They tell a starting replica that it has to learn them again before it votes.
     if end.tail != Tail::Zeros && scanner.find_from(end.offset + PAGE, |_, _| Some(()))?.is_some() {
         return Err(LogUpdateError::RecordsFollow { path: path.to_owned(), offset: end.offset });
     }

@@ -1,4 +1,4 @@
-//! Appending to the log: one write and one sync for all records of a turn.
+//! Appending to the log: one write and one sync for all records of one pass of the replica's loop.
 
 use std::borrow::Cow;
 use std::path::PathBuf;
@@ -22,8 +22,7 @@ pub struct LogWriteError {
     pub reason: String,
 }
 
-/// The log that a running replica appends to. [`LogWriter`] writes log files; another storage for records takes its place
-/// here.
+/// The log that a running replica appends to. [`LogWriter`] writes log files; other record stores can implement this trait instead.
 pub trait AppendLog: std::fmt::Debug + Send {
     /// Adds a record to the next write. With `new_log`, the record starts the log of that decree. It is not durable before
     /// [`flush`](Self::flush).
@@ -38,7 +37,7 @@ pub trait AppendLog: std::fmt::Debug + Send {
     /// When the storage fails. The failure is final: all further writes are refused [PROTO-30].
     fn flush(&mut self) -> Result<(), LogWriteError>;
 
-    /// Writes all appended records without waiting for the disk: the journal makes them durable. When it has,
+    /// Writes all appended records without waiting for the disk: the journal makes them durable. After the journal's commit,
     /// [`journaled`](Self::journaled) must follow. By default the records are made durable here.
     ///
     /// # Errors
@@ -51,7 +50,7 @@ pub trait AppendLog: std::fmt::Debug + Send {
     /// The journal has committed everything from [`flush_into`](Self::flush_into). From then on the index contains the records.
     fn journaled(&mut self) {}
 
-    /// Leaves the log as the next start expects it. Called after the last write.
+    /// Leaves the log in the form that a restarting replica expects. Called after the last write.
     ///
     /// # Errors
     /// When the storage fails. Every record is durable all the same, but a journal must keep its copy.
@@ -115,14 +114,15 @@ pub struct LogWriter {
 /// value exceeds the longest batch of requests, so that one sync is enough for a batch.
 pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
 
-/// At least so many of the newest bytes of a log stay in the page cache, for members that are a little behind. Older ones leave
-/// it: writes are much faster into pages that were just released, and the service keeps its own files cached.
+/// At least this many of the newest bytes of a log stay in the page cache, for members that are a little behind. Older bytes are evicted:
+/// writes are much faster into pages that were just released, and the service keeps its own files cached.
 const CACHED: u64 = 4 * 1024 * 1024;
 
-/// Over zeroes every record takes a sync. More than so many are better appended together.
+/// When records are written over preallocated zeroes, each needs its own sync. If more than this many wait, appending them together is
+/// faster.
 const MOST_ALONE: usize = 8;
 
-/// A longer buffer is released after a flush.
+/// The largest buffer that is kept for reuse after a flush.
 const KEPT_BUFFER: usize = 1024 * 1024;
 
 /// Records that are written to one file with a single write.
@@ -323,14 +323,14 @@ impl LogWriter {
         }
     }
 
-    /// Makes the zeroes of this member fall on other entries than those of its peers.
+    /// Makes this member preallocate its zeroes at different log entries than its peers.
     pub(crate) fn staggered(mut self, member: crate::types::MemberId) -> LogWriter {
         self.preallocation.stagger(member);
         self
     }
 
-    /// Writes no zeroes after the records: with a journal they save nothing. Those of the restart are removed, because
-    /// several unsynced records over zeroes could leave a hole. If that fails, so does the next write.
+    /// Writes no zeroes after the records: with a journal they save nothing. Zeroes written during the restart are removed, because several
+    /// unsynced records over zeroes could leave a hole. If that fails, so does the next write.
     pub fn without_zeroes(&mut self) {
         if let Err(error) = self.preallocation.release(&*self.file, self.end) {
             self.fail(self.name, &error);
@@ -353,8 +353,8 @@ impl LogWriter {
         let file = created.as_ref().map_or(&self.file, |(_, file)| file);
         self.preallocation.reserve(&**file, start, end)?;
         let sync_after = |written: std::io::Result<()>| {
-            // The rest of a record would prevent a legacy replica from starting on this directory [HARD-33]. This
-            // is best effort: the next start truncates the file as well.
+            // The rest of a record would prevent a legacy replica from starting on this directory [HARD-33]. This is best effort: the file
+            // is also truncated at the next start.
             if written.is_err() && (self.can_cut || created.is_some()) {
                 let _ = file.set_len(start).and_then(|()| file.sync());
             }

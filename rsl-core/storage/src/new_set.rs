@@ -1,7 +1,7 @@
-//! A new replica set from the directories that are left of an old one: `rsl recover` and `rsl convert --members`.
+//! Creates a new replica set from the surviving directories of an old set: `rsl recover` and `rsl convert --members`.
 //!
-//! Recovery changes no record. It appends what a primary would have logged if it had been elected and had then changed the
-//! members. So every link stays true, and the new configuration number voids all old promises, also at legacy members.
+//! Recovery changes no record. It appends what a primary would have logged if it had been elected and had then changed the members. So the
+//! links between votes stay valid, and the new configuration number voids all old promises, also at legacy members.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Reads a directory as a start would. `usable` is that of [`plan()`](super::plan()).
+    /// Reads a directory as a starting replica would. For `usable`, see [`plan()`](super::plan()).
     ///
     /// # Errors
     /// When no replica would start there, or a journal has records that the logs lack.
@@ -53,23 +53,23 @@ impl Survivor {
         &self.path
     }
 
-    /// Where a replica would start.
+    /// The state that a replica would start with in this directory.
     #[must_use]
     pub const fn start(&self) -> &PlannedStart {
         &self.history.start
     }
 
-    /// The one that has every chosen vote that any of them has.
+    /// Selects the survivor that holds every chosen vote found in any of `survivors`.
     ///
-    /// What one of them has executed is chosen, so only those count that have executed as much, or whose votes continue that
-    /// state. They are all in one configuration, and only there do ballots compare: the newest vote decides, as in an election
-    /// [V7-16].
+    /// Every executed decree is chosen. So the candidates are the survivors that have executed the most, or whose votes continue that
+    /// state. They are all in one configuration, and ballots are comparable only within a configuration: the newest vote decides, as in an
+    /// election [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
         let chosen = survivors.iter().map(|one| one.start().executed).max()?;
         let next = chosen.next();
         let furthest = survivors.iter().filter(|one| one.start().executed == chosen).map(|one| &one.history);
-        // After a copied checkpoint the log may continue with votes of a deposed primary, so the checkpoint's vote goes first.
+        // After a copied checkpoint the log may continue with votes of a deposed primary, so the checkpoint's vote takes precedence.
         let successors: Vec<&Vote> = furthest
             .filter_map(|one| {
                 one.saved_next.as_ref().filter(|vote| vote.decree() == next).or(one.vote_at(next))
@@ -94,9 +94,9 @@ impl Survivor {
         self.history.unreached().or(unusable.map(|error| error.to_string()))
     }
 
-    /// Makes the directory `to` for a member of a new set, and checks it as a start would. The result is the same for all members.
-    /// Every vote of the survivor counts as chosen, and one more decree changes the members. Files of versions 1 and 2 name no
-    /// members: there the start does.
+    /// Makes the directory `to` for a member of a new set, and checks it as a starting replica would. The result is the same for all
+    /// members. Every vote of the survivor counts as chosen, and one more decree changes the members. Files of versions 1 and 2 name no
+    /// members: for these versions, the caller supplies the members at startup.
     ///
     /// # Errors
     /// When the disk fails, the result is wrong, or (as `InvalidInput`) there is a [`problem`](Self::problem).
@@ -125,8 +125,8 @@ impl Survivor {
             .map_err(wrong_result)
     }
 
-    /// Copies the files that a start reads, durably. What the member had promised to others, or wanted to learn from them, is left
-    /// out: they are gone, and a member that waits for them would never vote.
+    /// Durably copies the files that a starting replica reads. The record of what the member promised to the old members, or had to learn
+    /// from them, is left out: they are gone, and a member that waits for them would never vote.
     fn copy_into(&self, directory: &Directory) -> io::Result<()> {
         let start = self.start();
         let checkpoint = start.checkpoint.map(|info| (FileName::Checkpoint(info.decree), info.size));
@@ -193,7 +193,7 @@ impl Survivor {
         Ok(records)
     }
 
-    /// Reads a new directory as a start would. `changed_at` is the decree of the appended change.
+    /// Reads a new directory as a starting replica would. `changed_at` is the decree of the appended change.
     fn check(
         &self,
         disk: &Arc<dyn Disk>,
@@ -209,7 +209,8 @@ impl Survivor {
     }
 }
 
-/// Fails unless a set has these members. Which of the other ports a file keeps depends on its version.
+/// Fails unless a set has these members. Only the packet port is compared, because the other stored ports depend on the version of the
+/// file.
 pub(super) fn require_members(found: &MemberSet, meant: &[Node]) -> io::Result<()> {
     let named =
         |nodes: &[Node]| -> Vec<_> { nodes.iter().map(|node| (node.id, node.ip, node.rsl_port)).collect() };

@@ -1,4 +1,5 @@
-//! The logs before those that a restart replays. Learners may read them as far back as they are provably one history [XFER-54].
+//! Serves the logs that are older than the logs replayed at a restart. Learners may read them as far back as they verifiably form one
+//! history [XFER-54].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,8 +12,9 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Directory {
-    /// Has `index` serve every log until it is deleted, and reads those that it lacks. Nothing depends on them, so whatever is in
-    /// doubt only ends the search: a gap, damage, or a copied checkpoint, before which votes may never have been chosen.
+    /// Makes `index` serve every log until the log is deleted, and adds the older logs to it. Nothing depends on these logs, so the
+    /// backward search simply stops at a gap, at damage, or at a copied checkpoint. The votes before such a checkpoint may never have been
+    /// chosen.
     pub fn serve_older_logs(&self, index: &LogIndex) {
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
         let (oldest, copied) = (index.oldest(), listing.copy_marks().max());
@@ -24,7 +26,7 @@ impl Directory {
                 break;
             }
             let Some((log, first)) = next.and_then(|next| self.index_log(name, &next)) else { break };
-            // A primary starts no new log for a checkpoint that it copies, so this file has votes on both sides of it.
+            // A primary starts no new log for a checkpoint that it copies, so this file has votes on both sides of the checkpoint.
             if let Some(copied) = copied.filter(|copied| name <= *copied) {
                 index.serve_after(copied);
             }
@@ -46,7 +48,7 @@ impl Directory {
         }
     }
 
-    /// The index of a log and its first vote, if it is intact and leads to the vote `next`.
+    /// The index of a log and its first vote, if the log is intact and leads to the vote `next`.
     fn index_log(&self, name: Decree, next: &Vote) -> Option<(IndexedLog, Vote)> {
         let file = self.disk().open(&self.file(FileName::Log(name)), OpenMode::Read).ok()?;
         let mut scanner = LogScanner::new(&*file).ok()?;
@@ -87,7 +89,7 @@ fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
     } else if vote.decree().follows(last.decree()) {
         vote.may_follow(last)
     } else {
-        // It replaces votes [V7-21].
+        // `vote` replaces earlier votes [V7-21].
         vote.decree() <= last.decree() && (!last.is_linked() || vote.decree() >= last.chosen_before())
     }
 }

@@ -139,8 +139,8 @@ impl DiskFile for OsFile {
         }
         self.file.set_len(size)?;
         if let Ok(modified) = metadata.modified() {
-            // The modification time tells the age of the last record [XFER-32]. Only the owner of the file may set
-            // it, and the start continues without it.
+            // The modification time tells the age of the last record [XFER-32]. Only the owner of the file may set it, and a failure to set
+            // it is ignored.
             let _ = self.file.set_modified(modified);
         }
         self.file.sync_all()?;
@@ -161,7 +161,8 @@ impl DiskFile for OsFile {
 }
 
 /// The metadata of the entry `name`, or `None` if it was removed meanwhile or is another program's dangling link. `followed` is what the
-/// system says after following links, as opening the file does. `unfollowed` asks it whether the entry is a link, and for its own metadata.
+/// system says after following links, as opening the file does. `unfollowed` asks the system whether the entry is a link, and for its own
+/// metadata.
 ///
 /// # Errors
 /// With the path, when the file cannot be examined: it may contain promises [HARD-64].
@@ -197,7 +198,7 @@ pub(super) fn examine<T>(
 struct OsLock {
     _not_inherited: NotInherited,
     file: File,
-    /// The directory, and what its path has led to.
+    /// The path of the directory, and the device and inode that it referred to when it was locked.
     directory: PathBuf,
     directory_id: Option<(u64, u64)>,
 }
@@ -215,7 +216,7 @@ impl DirLock for OsLock {
         let Some(own) = self.file.metadata().ok().and_then(|found| sys::file_id(&found)) else {
             return LockPlace::Held;
         };
-        // Any other error says nothing about the path.
+        // Only `NotFound` shows that the path has changed. Other errors are inconclusive.
         let leads_to = |path: &Path, id| match fs::metadata(path) {
             Ok(found) => sys::file_id(&found) == id,
             Err(error) => error.kind() != io::ErrorKind::NotFound,
@@ -309,7 +310,7 @@ impl Disk for OsDisk {
 }
 
 impl OsDisk {
-    /// Unix can open a directory for reading, and reports a size for it.
+    /// Takes over an open file, but rejects a directory. Unix can open a directory for reading, and reports a size for it.
     pub(super) fn adopt_unless_directory(file: File, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
@@ -339,7 +340,7 @@ impl OsDisk {
     /// Like [`Disk::lock`]. `open` opens a file for writing, and creates it if it is missing.
     ///
     /// # Errors
-    /// The same.
+    /// Like [`Disk::lock`].
     pub fn lock_with(
         directory: &Path,
         open: impl Fn(&Path) -> io::Result<File>,
@@ -347,7 +348,7 @@ impl OsDisk {
         OsDisk::lock_in(directory, || fs::metadata(directory), open)
     }
 
-    /// Like [`lock_with`](Self::lock_with). `metadata` gives that of the directory, to which its path may not lead.
+    /// Like [`lock_with`](Self::lock_with). `metadata` returns the metadata of the directory, which may no longer be at its path.
     pub(super) fn lock_in(
         directory: &Path,
         metadata: impl FnOnce() -> io::Result<fs::Metadata>,

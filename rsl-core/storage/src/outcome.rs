@@ -1,4 +1,4 @@
-//! The notes of a restart for the operator, and the reasons why it fails.
+//! The notes that a restarting replica reports to the operator, and the reasons why a restart fails.
 
 use std::fmt;
 use std::io;
@@ -57,17 +57,17 @@ pub enum Note {
         /// The logs after the gap.
         set_aside: Vec<PathBuf>,
     },
-    /// There is a history, but the logs are missing or end before the replica's own checkpoint: what it has accepted since is
+    /// There is a history, but the logs are missing or end before the replica's own checkpoint: what the replica has accepted since is
     /// unknown [HARD-395].
     LogsMissing {
         /// The newest checkpoint; 0 = none.
         checkpoint: Decree,
     },
-    /// The logs hold less than the progress file proves, or the newest log is missing [HARD-398].
+    /// The logs end before the decree recorded in the progress file, or the newest log is missing [HARD-398].
     Shortfall {
         /// The decree of the newest vote in the logs.
         held: Decree,
-        /// A chosen decree that they have held.
+        /// A chosen decree that the logs once held.
         proved: Decree,
     },
     /// The promise file was damaged, and is replaced. Only [`restore_or_repair`](super::restore_or_repair) does this.
@@ -88,7 +88,7 @@ pub enum Note {
         /// The last of the complete records.
         last: Position,
     },
-    /// A log is damaged, and other members can replace the rest of it: the replica learns that before it votes. The damaged
+    /// A log is damaged, and other members can replace the rest of it: the replica fetches the missing records before it votes. The damaged
     /// files are set aside. Only [`restore_or_repair`](super::restore_or_repair) does this.
     LogDamaged {
         /// The log file.
@@ -103,7 +103,7 @@ pub enum Note {
     RepeatingLog(PathBuf),
     /// A checkpoint that a replayed request asked for could not be saved.
     SaveFailed(String),
-    /// The application rejected the empty initial state, which counts all the same [DEC-5].
+    /// The application rejected the empty initial state, but the replica starts with that state anyway [DEC-5].
     FirstLoadRefused,
 }
 
@@ -239,18 +239,18 @@ pub enum RestoreReason {
     Irreplaceable {
         /// The damage of the newest checkpoint.
         error: String,
-        /// What prevents a start without it.
+        /// What prevents a start without that checkpoint.
         without: String,
         /// The directory that needs an intact checkpoint.
         directory: PathBuf,
     },
-    /// The application refuses a checkpoint whose checksums hold, and the other files do not lead to its state [HARD-374].
+    /// The application refuses a checkpoint whose checksums are correct, and the other files do not lead to its state [HARD-374].
     #[error(
         "the application could not load it{why}. The file shows no damage, nothing in this directory can take its place, and nothing \
          was changed: start a build of the service that can load it (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"
     )]
     Refused {
-        /// The error of the application after a colon, or nothing.
+        /// A colon followed by the application's error text, or an empty string.
         why: String,
         /// The checkpoint has taken the place of log entries, so it comes from another member.
         is_copy: bool,

@@ -1,7 +1,7 @@
-//! The copy of a checkpoint that has broken off, and its continuation [XFER-55].
+//! Resumes an interrupted copy of a checkpoint [XFER-55].
 //!
-//! What has arrived stays in `Temp`, also across a restart. The source proves that its file begins with the same bytes, because the
-//! checkpoints of two members may differ although they hold the same state.
+//! The received bytes stay in `Temp`, also across a restart. The source sends a checksum to show that its file begins with the same bytes,
+//! because the checkpoints of two members may differ although they hold the same state.
 
 use std::io::{self, Read};
 use std::net::SocketAddrV4;
@@ -16,30 +16,32 @@ use crate::format::{CheckpointHeader, TEMP_DIRECTORY, read_exact_at};
 use crate::types::Decree;
 use crate::wire::Checksum;
 
-/// The first bytes of a continuation. No checkpoint begins so.
+/// The first bytes of a resumed transfer. No checkpoint begins with these bytes.
 const MAGIC: [u8; 8] = *b"RSLRESUM";
-/// The proof covers so many bytes before the continuation, which may be in a block without a checksum yet.
+/// The number of bytes before the resume offset that the source's checksum covers. They may lie in a block whose own checksum has not
+/// arrived yet.
 const OVERLAP: u64 = 4096;
 
-/// A checkpoint of which only the beginning is here.
+/// A checkpoint that was copied only in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialCopy {
-    /// The learn port that it comes from.
+    /// The learn port that the checkpoint comes from.
     pub source: SocketAddrV4,
-    /// Its decree.
+    /// The decree of the checkpoint.
     pub decree: Decree,
-    /// Its whole size.
+    /// The size of the complete file.
     pub size: u64,
-    /// The number of bytes after the header that are here.
+    /// The number of bytes after the header that have arrived.
     pub offset: u64,
 }
 
-/// The source that the name of a file in `Temp` gives, if that is a partial copy.
+/// Parses the address of the source from a file name in `Temp`. `None` if the file is not a partial copy.
 pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
     name.strip_prefix("Copy-")?.strip_suffix(".tmp")?.replace('-', ":").parse().ok()
 }
 
-/// What a source sends in place of the header and the first `offset` bytes after it, and where it continues in its file.
+/// Prepares a resumed transfer. Returns the 16 bytes that the source sends instead of the header and the first `offset` bytes of the body,
+/// and the file offset from which it continues.
 ///
 /// # Errors
 /// When the file has no blocks, is too short, or cannot be read.
@@ -73,7 +75,7 @@ impl Directory {
         entries.iter().filter_map(|entry| source_in(&entry.name)).collect()
     }
 
-    /// The copy that has broken off, if there is one that can be read.
+    /// The interrupted copy, if one exists and can be read.
     #[must_use]
     pub fn partial_copy(&self) -> Option<PartialCopy> {
         let source = *self.partial_sources().first()?;
@@ -89,18 +91,18 @@ impl Directory {
         })
     }
 
-    /// Deletes it. What cannot be deleted now is deleted before the next copy.
+    /// Deletes the partial copy. A file that cannot be deleted now is deleted before the next copy.
     pub fn drop_partial_copy(&self) {
         self.partial_sources()
             .into_iter()
             .for_each(|source| drop(self.disk.remove(&self.partial_path(source))));
     }
 
-    /// Like [`copy_checkpoint`](super::copy_checkpoint), but what has arrived stays if the stream breaks off. The stream may continue the
-    /// [partial copy](Self::partial_copy). Only one such call may run at a time.
+    /// Like [`copy_checkpoint`](super::copy_checkpoint), but keeps the received bytes if the stream is interrupted. The stream may continue
+    /// the [partial copy](Self::partial_copy). Only one such call may run at a time.
     ///
     /// # Errors
-    /// Like that function.
+    /// Like [`copy_checkpoint`](super::copy_checkpoint).
     pub fn copy_resumably(
         &self,
         source: SocketAddrV4,
@@ -114,7 +116,8 @@ impl Directory {
             let (header, expected) = begin_copy(stream, request)?;
             self.drop_partial_copy();
             let path = self.partial_path(source);
-            // Only blocks can be compared. And `Temp` may be missing, which a temporary file mends.
+            // Only a checkpoint with blocks can be compared with its source, and so be resumed. If `Temp` is missing, `Scratch::new`
+            // creates it.
             let kept =
                 (header.block_size > 0).then(|| self.disk.open(&path, OpenMode::Create).ok()).flatten();
             let scratch =

@@ -1,11 +1,11 @@
-//! The bytes of one write, which lie in several places so that a long vote is not copied.
+//! The bytes of one write, kept in several buffers so that a long vote is not copied.
 
 use bytes::Bytes;
 
 use crate::format::Record;
 use crate::wire::EncodeError;
 
-/// From this length on, a write is faster past the page cache.
+/// A write of at least this many bytes is faster if it bypasses the page cache.
 pub(crate) const UNCACHED: usize = 128 * 1024;
 
 /// Encoded records in their order.
@@ -53,7 +53,7 @@ impl Parts {
         self.rest.extend_from_slice(&next.rest);
     }
 
-    /// All bytes, if they lie in one place.
+    /// All bytes, if they are in a single buffer.
     pub(crate) fn whole(&self) -> Option<&[u8]> {
         self.long.is_empty().then_some(&self.rest)
     }

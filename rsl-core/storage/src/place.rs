@@ -10,11 +10,11 @@ use crate::format::{JOURNAL_FILE, LOCK_FILE};
 /// What has become of a directory since its replica has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whereabouts {
-    /// Its path leads to it.
+    /// The directory is still at its path.
     AtItsPath,
-    /// It was renamed, or its volume was detached. The replica can still use it.
+    /// The directory was renamed, or its volume was detached. The replica can still use it.
     Moved,
-    /// It was deleted, or has moved on a disk that cannot [hold](super::Disk::hold) it.
+    /// The directory was deleted, or has moved on a disk that cannot [hold](super::Disk::hold) it.
     Gone,
 }
 
@@ -48,7 +48,7 @@ impl Directory {
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Whereabouts::Gone);
             }
-            // Nobody else finds it there, so this disk has locks without a file.
+            // No other process can find the moved directory. So the lock is still ours: this disk keeps locks without a lock file.
             Err(LockError::Held { .. }) if place == Whereabouts::Moved => {}
             Err(error) => return Err(io::Error::other(error)),
         }
@@ -58,12 +58,12 @@ impl Directory {
     /// Like [`place`](Self::place).
     ///
     /// # Errors
-    /// Also when the directory is gone.
+    /// Like [`place`](Self::place), and when the directory is gone.
     pub fn reclaim(&self) -> io::Result<()> {
         if self.place()? == Whereabouts::Gone { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
     }
 
-    /// Whether the file of this name was deleted, or cut below `length`. Any other error says nothing.
+    /// Whether the file of this name was deleted, or cut below `length`. Errors other than `NotFound` do not count as a loss.
     #[must_use]
     pub fn has_lost(&self, name: &str, length: u64) -> bool {
         match self.disk.open(&self.path().join(name), OpenMode::Read) {

@@ -11,36 +11,36 @@ use crate::types::MemberId;
 const FIRST_BLOCKS: u64 = 64 * 1024;
 const BLOCKS: u64 = 4 * 1024 * 1024;
 
-/// The fewest zeroes after a linked vote. Their number grows with the file, so that quiet sets stay small.
+/// The minimum number of zeroes that are preallocated after a linked vote. Their number grows with the file, so that quiet sets stay small.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
-/// Short records in a long log get so many times the usual zeroes at once, so that far fewer than one write in a hundred waits for
-/// zeroes. Longer records would use them up too soon for that, and only wait longer.
+/// The factor by which more zeroes are preallocated for short records in a long log. Then far fewer than one write in a hundred waits for
+/// zeroes. Longer records would use the zeroes up too soon for that, and only wait longer.
 pub(super) const GROWTH: u64 = 4;
 
-/// For so many flushes a log is appended to after records have last piled up. Removing and writing zeroes takes several syncs'
-/// time. A long pause would keep a busy log slow, because each stall of the disk piles up records.
+/// The number of flushes without preallocated zeroes after records have piled up. Removing and writing zeroes takes as long as several
+/// syncs. A long pause would keep a busy log slow, because each stall of the disk piles up records.
 const PAUSE: u32 = 16;
 
 /// How far the space of a log file is preallocated, and in which way.
 ///
-/// By default the file system reserves blocks, and the file still ends with its last record [STOR-10]. With zeroes a
-/// sync is faster still, because the file size does not change. Zeroes are only for clusters without legacy members
-/// [DEC-20]: if a legacy replica takes the directory over after a crash, it sends the zeroes to other replicas,
-/// which fail on them. It cannot read a file with a linked vote anyway, so such a file gets zeroes by default.
+/// By default the file system reserves blocks, and the file still ends with its last record [STOR-10]. With zeroes a sync is faster still,
+/// because the file size does not change. Zeroes are only for clusters without legacy members [DEC-20]: if a legacy replica takes the
+/// directory over after a crash, it sends the zeroes to other replicas, which fail on them. A legacy replica cannot read a file with a
+/// linked vote anyway, so such a file gets zeroes by default.
 #[derive(Debug)]
 pub struct Preallocation {
     /// The end of the reserved blocks.
     until: u64,
     /// The end of the zeroes.
     zeroed_until: u64,
-    /// Whether the file holds a durable linked vote. That tells a restart that later records may lie over zeroes.
+    /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later records may lie over zeroes.
     is_linked: bool,
     /// The number of further flushes without zeroes.
     pause: u32,
     /// The number of bytes to zero at a time; 0 means that blocks are reserved instead.
     zeroes: usize,
-    /// A long log gets so many thirty-seconds fewer of them.
+    /// In a long log, the number of zeroes written at a time is reduced by the fraction `stagger / 32`.
     stagger: u64,
 }
 
@@ -54,8 +54,8 @@ impl Preallocation {
         Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes, stagger: 0 }
     }
 
-    /// Gives this member a step of its own. The members then write their zeroes at different entries, and the others form the
-    /// majority meanwhile.
+    /// Derives the size of the preallocation step from the member id. The members then write their zeroes at different entries, and while
+    /// one member does so, the others form the majority.
     pub(super) fn stagger(&mut self, member: MemberId) {
         self.stagger = member.as_bytes().iter().map(|byte| u64::from(*byte)).sum::<u64>() % 8;
     }
@@ -65,12 +65,12 @@ impl Preallocation {
         (self.until, self.zeroed_until, self.is_linked) = (0, 0, false);
     }
 
-    /// Goes on without zeroes for a while.
+    /// Suspends the preallocation of zeroes for [`PAUSE`] flushes.
     pub(super) const fn pause(&mut self) {
         self.pause = PAUSE;
     }
 
-    /// All records are durable. `is_linked`: the last of them is a linked vote.
+    /// Notes that all records are durable. `is_linked` says whether the last record is a linked vote.
     pub(super) const fn flushed(&mut self, is_linked: bool) {
         self.is_linked |= is_linked;
         self.pause = self.pause.saturating_sub(1);
@@ -117,7 +117,7 @@ impl Preallocation {
         let is_long = end - start > ahead / 4;
         let ahead = if start >= usual { ahead - ahead / 32 * self.stagger } else { ahead };
         self.zeroed_until = if is_long {
-            // A long record takes most of its time for its own bytes. Writing zeroes first would double that.
+            // For a long record, writing the bytes takes most of the time. Writing zeroes first would double that time.
             self.reserve_blocks(file, end);
             end
         } else {

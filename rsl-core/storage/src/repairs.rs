@@ -1,4 +1,5 @@
-//! The repairs that an operator has ordered for a directory, and how far its application has come.
+//! Two small files of a directory: the repairs that an operator has ordered, and the record of how far the application has executed the
+//! log.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +8,7 @@ use super::directory::Directory;
 use super::disk::{Disk, read_file};
 use crate::format::{EXECUTION_FILE, ExecutionNote, REPAIRS_FILE, Repairs};
 
-/// Neither file is ever so long.
+/// An upper bound for the size of the repairs file and of the execution file.
 const LONGEST: usize = 1 << 20;
 
 impl Directory {
@@ -31,7 +32,7 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// What operators have ordered for a directory.
+/// Reads the repairs that operators have ordered for a directory.
 ///
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) the file is damaged.
@@ -41,7 +42,7 @@ pub fn read_repairs(disk: &dyn Disk, directory: &Path) -> io::Result<Repairs> {
     Repairs::decode(&bytes.into()).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
-/// What the application of a directory has done.
+/// Reads the record of how far the application has executed the log of a directory.
 ///
 /// # Errors
 /// When the disk fails.

@@ -71,7 +71,7 @@ pub(super) struct Replay<'a> {
     pub(super) state_version: ProtocolVersion,
     /// The last accepted vote, or an empty vote with the empty ballot.
     pub(super) accepted: Vote,
-    /// The votes between the last executed decree and the accepted vote, if that is linked.
+    /// The votes between the last executed decree and the accepted vote, if the accepted vote is linked.
     pub(super) unpassed: VecDeque<Vote>,
     pub(super) promised: Ballot,
     /// Invariant: `executed <= accepted.decree()` once a vote is accepted.
@@ -91,7 +91,8 @@ pub(super) struct Replay<'a> {
     vote_after_gap: Option<Vote>,
     /// The logs that only repeat earlier records, or whose votes were all replaced.
     pub(super) repeating: Vec<Decree>,
-    /// A record replaces votes after the executed state, or goes back before that state in a log with a later name.
+    /// Whether a record replaces votes after the executed state. Also set if a log named after a later decree has a record from before that
+    /// state.
     has_replaced: bool,
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
@@ -102,13 +103,13 @@ pub(super) struct Replay<'a> {
     pub(super) saved: Vec<CheckpointInfo>,
     /// The unusable checkpoints, newest first, each with the promise in its header if that is plausible.
     unusable: Vec<(Decree, Ballot)>,
-    /// Those of them that are intact, each with what the application has said. No file is changed for them.
+    /// The intact checkpoints that the application refused, each with its error text. No file is changed because of them.
     pub(super) refused: Vec<(Decree, String)>,
     /// The newest unusable checkpoint, and the reason.
     damaged: Option<(Decree, String)>,
     /// The replay begins at a decree that the caller names, and tries no checkpoint.
     ignores_checkpoints: bool,
-    /// What other members can replace.
+    /// Which missing data the replica can fetch from other members.
     help: Help,
     /// Whether the history ends before damage.
     pub(super) is_cut: bool,
@@ -118,7 +119,7 @@ pub(super) struct Replay<'a> {
     pub(super) last_vote: Option<Decree>,
     /// The highest decree of a vote record, also after a gap. Linked votes may go back.
     highest_vote: Decree,
-    /// The last decree that a linked vote record names as chosen. No later record replaces an earlier one.
+    /// The last decree that a linked vote record names as chosen. No later record replaces the vote of an earlier decree.
     last_chosen: Decree,
     /// The configuration that the votes and decisions so far have reached.
     last_configuration: u32,
@@ -184,7 +185,7 @@ impl<'a> Replay<'a> {
         self
     }
 
-    /// Sets what other members can replace.
+    /// Sets which missing data the replica can fetch from other members.
     pub(super) fn with_help(mut self, help: Help) -> Replay<'a> {
         self.help = help;
         self
@@ -205,13 +206,13 @@ impl<'a> Replay<'a> {
         self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
-        // No log contains the promises that belong to a copied checkpoint [PROTO-14]. This one is added only after
-        // the last log, because a Decision on the way would raise it.
+        // No log contains the promises that belong to a copied checkpoint [PROTO-14]. The promise of an unusable checkpoint is added only
+        // after the last log, because a Decision on the way would raise it.
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
         if let Some(directory) = save_to.filter(|_| self.ahead && self.has_replaced) {
-            // The log that leads to the checkpoint is set aside. After a crash, the next start must not take that for a loss.
+            // The log that leads to the checkpoint is set aside. After a crash, the replica must not mistake the missing log for lost data.
             self.mark(directory, self.executed)?;
         }
         self.leave_log_of_unusable_checkpoint()?;
@@ -227,8 +228,8 @@ impl<'a> Replay<'a> {
         save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
     }
 
-    /// Executes the chosen decrees after `decree`, for a caller that has the state from elsewhere or needs none. What `target` has
-    /// executed before an error is chosen too.
+    /// Executes the chosen decrees after `decree`, for a caller that has the state from elsewhere or needs none. Even if an error follows,
+    /// the decrees that `target` has executed are chosen.
     pub(super) fn run_after(
         &mut self,
         decree: Decree,
@@ -276,7 +277,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// The application gets the calls of legacy. But what it saves must not replace or push out a checkpoint that it has refused.
+    /// Makes the same save calls to the application as the legacy library does, but discards the output. A new checkpoint must not replace
+    /// or push out a checkpoint that the application has refused.
     fn save_for_nothing(&mut self, target: &mut dyn RestoreTarget) {
         let (decree, size) = (self.executed, self.listing.size(FileName::Checkpoint(self.executed)));
         match target.save(&mut std::io::sink()) {
@@ -305,7 +307,8 @@ impl<'a> Replay<'a> {
         Ok(Some(Loaded { info, version, promised, next_vote, copied: false }))
     }
 
-    /// A later record replaces all votes after the executed state, which then is that of a copied checkpoint.
+    /// Drops all votes after the executed state, because a later record replaces them. In that case the state comes from a copied
+    /// checkpoint.
     fn replace_accepted(&mut self) -> Result<(), EncodeError> {
         let number = self.accepted.header().configuration;
         self.accepted = empty_vote(self.settings.version, self.settings.member, Decree::ZERO, number)?;
@@ -326,7 +329,7 @@ impl<'a> Replay<'a> {
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
             }
-            // An emptied log with a later name would pass for the start of the logs after a later checkpoint.
+            // An emptied log with a later name would be mistaken for the start of the logs after a later checkpoint.
             let emptied =
                 self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
             self.repeating.extend(emptied.map(|log| log.indexed.name));

@@ -61,7 +61,7 @@ pub trait RestoreTarget {
         false
     }
 
-    /// Why the last `load` has returned false, if the application has said that.
+    /// Why the last `load` has returned false, if the application gave a reason.
     fn refusal(&self) -> Option<String> {
         None
     }
@@ -101,7 +101,7 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The accepted votes between the last executed decree and the newest vote. There are some only if that is linked. The
+    /// The accepted votes between the last executed decree and the newest vote. Such votes exist only if the newest vote is linked. The
     /// engine takes them after [`Engine::recover`](crate::engine::Engine::recover).
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl Restored {
     }
 }
 
-/// A function that restarts from a directory: [`restore`], or the one of another consensus core.
+/// A function that restarts from a directory: [`restore`], or its counterpart in another consensus core.
 pub type Restore = fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
 
 /// Restores a replica: loads the newest usable checkpoint into `target`, replays the logs, truncates a torn tail and
@@ -153,12 +153,12 @@ pub fn restore_or_learn(
     restore_with(directory, settings, target, Help::Checkpoints)
 }
 
-/// Like [`restore_or_learn`], but damage in a log does not end the start either. The replica keeps the history before it,
-/// sets the damaged files aside (`.unreachable`), and votes only when nothing is missing any more. A damaged promise file is
-/// replaced in the same way.
+/// Like [`restore_or_learn`], but damage in a log does not end the start either. The replica keeps the history before the damage, sets the
+/// damaged files aside (`.unreachable`), and votes only when nothing is missing any more. A damaged promise file is replaced in the same
+/// way.
 ///
 /// # Errors
-/// Like [`restore`]. Errors of the device are no damage: the files may be sound.
+/// Like [`restore`]. I/O errors do not count as damage: the files may be intact.
 pub fn restore_or_repair(
     directory: &Directory,
     settings: &RestoreSettings,
@@ -198,9 +198,10 @@ fn restore_with(
     if let Some(copied) = replay.last_copy() {
         log.index().serve_after(copied);
     }
-    // A build that has refused a checkpoint may be the wrong one, so its start deletes nothing that the next build needs [HARD-374].
+    // If the application has refused a checkpoint, the wrong build may be running. So delete nothing that the next build may need
+    // [HARD-374].
     if !replay.saved.is_empty() && replay.refused.is_empty() {
-        // Deleting is best effort. The next checkpoint deletes the remaining files [STOR-58].
+        // Deleting is best effort. The remaining files are deleted after the next checkpoint [STOR-58].
         drop(directory.retain_from(settings.retention, log.index().oldest()));
     }
     if known.relearn.is_some() && replay.relearn.is_none() {
@@ -221,8 +222,8 @@ fn restore_with(
     Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
 }
 
-/// Reads the promise file. A damaged one may have held any promise, and the mark of an unfinished return, so a repair replaces
-/// it by that mark.
+/// Reads the promise file. A damaged file may have held any promise, and the mark that the replica must learn everything again. So a repair
+/// replaces the file with that mark.
 fn read_or_replace_promise(
     directory: &Directory,
     help: Help,
@@ -275,7 +276,7 @@ fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreEr
         let synced = match directory.disk().open(&path, OpenMode::Write) {
             // A file that this process cannot write belongs to another user, who is responsible for it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            // The system reports a write error only once, so the next start would not see it.
+            // The system reports a write error only once, so the replica would not see it at its next start.
             opened => opened.and_then(|file| file.sync().or_else(|_| file.rewrite(0))),
         };
         synced.map_err(|error| RestoreError::new(path, error))?;
@@ -407,8 +408,8 @@ fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> R
     Ok(())
 }
 
-/// Sets logs aside that must not be continued: those after a gap [HARD-374] or damage, and those that only repeat others.
-/// Before that, stores what only these logs, unusable records or obsolete logs prove. `known` is what the promise file holds.
+/// Sets logs aside that must not be continued: those after a gap [HARD-374] or damage, and those that only repeat others. Before that,
+/// stores the facts that are known only from these logs, unusable records or obsolete logs. `known` is what the promise file holds.
 fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> Result<(), RestoreError> {
     let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && !replay.is_cut;
     let is_new_loss = replay.is_lost() && replay.relearn != known.relearn;
@@ -417,7 +418,8 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
     }
     let failed = |error| RestoreError::new(directory.path(), error);
     let promise = Promise { promised: replay.promised, relearn: replay.relearn };
-    // Without the name of the newest log, the next start might not find the loss again, so the mark comes before that goes.
+    // Store the mark of the loss before the name of the newest log is removed from the progress file. Without that name, the replica might
+    // not detect the loss at its next start.
     let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
     if replay.is_lost() {
         keep(replay.progress)?;
@@ -427,7 +429,7 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
         keep(replay.progress)?;
     }
     let logs: BTreeSet<&Decree> = replay.logs_after_gap.iter().chain(&replay.repeating).collect();
-    // The newest first: an interruption must not leave logs without those before them.
+    // Set the newest log aside first, so that an interruption leaves no gap between the logs.
     for log in logs.into_iter().rev() {
         let path = directory.file(FileName::Log(*log));
         super::aside::set_aside(&**directory.disk(), &path)

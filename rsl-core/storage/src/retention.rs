@@ -56,14 +56,14 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
     names
 }
 
-/// The oldest log to keep: a start takes a directory without any record for one that has lost its logs [HARD-398].
+/// The oldest log to keep. At least one record must stay, or a starting replica would conclude that it has lost its logs [HARD-398].
 fn with_last_record(listing: &Listing, needed: Decree) -> Decree {
     let used = listing.logs.iter().rev().find(|log| listing.size(FileName::Log(**log)) > 0);
     used.map_or(needed, |used| needed.min(*used))
 }
 
 impl Directory {
-    /// Like [`retain_from`](Self::retain_from), where nothing reads the logs that the checkpoints cover.
+    /// Like [`retain_from`](Self::retain_from), for use when nothing reads the logs that the checkpoints cover.
     pub fn retain(&self, retention: Retention) -> Vec<DeleteError> {
         self.retain_from(retention, Decree(u64::MAX))
     }
@@ -101,8 +101,8 @@ impl Directory {
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
         let needed = with_last_record(&listing, needed);
-        // A mark goes one round after its logs, when their deletion is durable.
-        // That of the newest checkpoint stays, because it also says that the checkpoint has been in use [V7-48].
+        // A copy mark is deleted one clean-up later than its logs, when their deletion is durable. The mark of the newest checkpoint stays,
+        // because it also says that the checkpoint has been in use [V7-48].
         let marks = listing.copy_marks().filter(|mark| {
             listing.logs.first().is_some_and(|log| log > mark) && listing.checkpoints.last() != Some(mark)
         });
@@ -118,8 +118,8 @@ impl Directory {
             .collect()
     }
 
-    /// Deletes the oldest files, whatever the retention settings say, until `wanted` bytes are free. The checkpoint `current`,
-    /// later ones, and the logs from `needed` on stay. Returns false if the space is not to be had.
+    /// Deletes the oldest files, whatever the retention settings say, until `wanted` bytes are free. The checkpoint `current`, later ones,
+    /// and the logs from `needed` on stay. Returns false if not enough space can be freed.
     pub fn make_room(&self, wanted: u64, current: Option<Decree>, needed: Decree) -> bool {
         // A file system that does not report its free space is taken to have enough.
         while self.free_space().is_ok_and(|free| free < wanted) {
@@ -127,7 +127,8 @@ impl Directory {
                 return false;
             };
             let path = self.file(name);
-            // A checkpoint that came back after a power failure would lack the logs that go next.
+            // Sync each deletion. Otherwise a deleted checkpoint could reappear after a power failure, without the logs that are deleted
+            // next.
             match self.disk.remove(&path).and_then(|()| self.disk.sync_dir(self.path())) {
                 Ok(()) => {
                     tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early")
@@ -139,7 +140,7 @@ impl Directory {
         true
     }
 
-    /// A log that no checkpoint needs, or else the oldest checkpoint.
+    /// The next file to delete: a log that no checkpoint needs, or else the oldest checkpoint.
     fn most_dispensable(&self, current: Decree, needed: Decree) -> Option<FileName> {
         let listing = Listing::read(&*self.disk, self.path()).ok()?;
         let oldest = *listing.checkpoints.first().filter(|_| listing.checkpoints.contains(&current))?;
@@ -149,14 +150,14 @@ impl Directory {
         log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
     }
 
-    /// Frees the little space that a start needs, oldest files first. Two intact checkpoints stay with their logs, because
-    /// the application may reject the newer one. What fails here fails in the start too, with its reason.
+    /// Frees the little space that a replica needs to start, oldest files first. Two intact checkpoints stay with their logs, because the
+    /// application may reject the newer one. Errors are ignored here, because they occur again during startup and are reported then.
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
         let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
         let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
         let is_usable = |decree: &Decree| {
             let open = || CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
-            // This may be the start of an earlier build, which refuses all that was saved during an upgrade [V7-63].
+            // An earlier build of the service may be starting, and it refuses every state that was saved during an upgrade [V7-63].
             open().is_ok_and(|state| !beginning(state).starts_with(SAVED_BY))
                 && open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
         };
@@ -164,7 +165,7 @@ impl Directory {
         if checkpoints.len() > 1 {
             let mut usable = checkpoints.into_iter().rev().filter(is_usable);
             let (newest, second) = (usable.next(), usable.next());
-            // Without a second one, a start may need every log.
+            // Without a second usable checkpoint, the replica may need every log.
             directory.make_room(wanted, second.or(newest), second.map_or(Decree::ZERO, Decree::next));
         }
     }

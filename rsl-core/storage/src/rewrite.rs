@@ -145,7 +145,7 @@ impl CheckpointRewrite {
         Ok(())
     }
 
-    /// Writes the rest of the state, then the header. Each is synced. Then reads the file as a start would.
+    /// Writes the rest of the state, then the header. Each is synced. Then reads the file as a starting replica would.
     ///
     /// # Errors
     /// When the device fails, or the file does not read as it was written. Then the file is not a checkpoint.
@@ -190,7 +190,7 @@ impl Write for CheckpointRewrite {
 impl Drop for CheckpointRewrite {
     fn drop(&mut self) {
         if !self.finished {
-            // This error has no receiver. Without a header the file is not a checkpoint anyway.
+            // `drop` cannot return an error. Without a header the file is not a checkpoint anyway.
             let _ = self.disk.remove(&self.path);
         }
     }
@@ -214,7 +214,7 @@ pub fn make_checkpoint(
     replace(disk, &path, made_header(version, executed, number, members)?, |file| fill(file))
 }
 
-/// The header of such a checkpoint.
+/// The header of a checkpoint that [`make_checkpoint`] writes.
 ///
 /// # Errors
 /// When the decree or the members cannot be used.
@@ -251,7 +251,8 @@ pub fn made_header(
     })
 }
 
-/// Whether this is such a header. No replica saves one: after a change of the members, its ballots are higher.
+/// Whether the header comes from [`made_header`]. A replica never saves such a header, because its ballots are higher after a change of the
+/// members.
 pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     let (executed, ballot) = (header.executed, header.next_vote.ballot());
     let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
@@ -368,7 +369,8 @@ pub(super) fn rewrite(
     })
 }
 
-/// Keeps a start from taking the members of `header` for a damaged copy of those in another checkpoint [HARD-68].
+/// Records that the members in `header` are intended. Otherwise a starting replica could mistake them for a damaged copy of the members in
+/// another checkpoint [HARD-68].
 fn mark_intent(disk: &dyn Disk, directory: &Path, header: &CheckpointHeader) -> io::Result<()> {
     let open = |decree| CheckpointReader::open(disk, &directory.join(Listing::checkpoint_name(decree))).ok();
     let mut others = Listing::read(disk, directory)?.checkpoints.into_iter().filter_map(open);

@@ -1,5 +1,6 @@
 //! A state that the application keeps on its own disk. Its checkpoints hold only a *pointer*: the position that the state had reached
-//! durably. A restart executes what follows the stored position, and a state that is older than the pointer is copied from a member.
+//! durably. A restarting replica executes what follows the stored position, and a state that is older than the pointer is copied from a
+//! member.
 
 use std::fmt;
 use std::io::{self, Read, Seek, Write};
@@ -9,16 +10,16 @@ use crate::engine::Recovered;
 use crate::format::Lineage;
 use crate::types::{Ballot, Decree, Fork, SetId};
 
-/// A pointer has these bytes, the identity of the set or zeroes, and the decree.
+/// A pointer consists of these bytes, the identity of the set or zeroes, and the decree.
 const MAGIC: &[u8; 8] = b"RSLSTORE";
 const POINTER: usize = 8 + StoredPosition::SIZE;
 
-/// How far a state on disk has come.
+/// The position in the log that a state on disk has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoredPosition {
-    /// The set whose requests it has executed, if that had an identity.
+    /// The set whose requests the state has executed, if that set had an identity.
     pub set: Option<SetId>,
-    /// The last of their decrees. 0 for an empty state.
+    /// The last executed decree, or 0 for an empty state.
     pub decree: Decree,
 }
 
@@ -30,19 +31,19 @@ impl fmt::Display for StoredPosition {
 }
 
 impl StoredPosition {
-    /// The length of its bytes.
+    /// The size of an encoded position in bytes.
     pub const SIZE: usize = 24;
 
     /// The position of a state whose load has begun and not ended. Unlike an empty state, nothing can be executed on it.
     pub const LOADING: StoredPosition = StoredPosition { set: None, decree: Decree(u64::MAX) };
 
-    /// Whether it has the decree of [`LOADING`](Self::LOADING).
+    /// Whether this position has the decree of [`LOADING`](Self::LOADING).
     #[must_use]
     pub const fn is_loading(&self) -> bool {
         self.decree.0 == Self::LOADING.decree.0
     }
 
-    /// Its bytes.
+    /// Encodes the position.
     #[must_use]
     pub fn encode(&self) -> [u8; Self::SIZE] {
         let mut bytes = [0; Self::SIZE];
@@ -51,26 +52,27 @@ impl StoredPosition {
         bytes
     }
 
-    /// Reads those bytes.
+    /// Reads an encoded position.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// When the bytes cannot be read.
     pub fn read(from: &mut dyn Read) -> io::Result<StoredPosition> {
         let (mut set, mut decree) = ([0; 16], [0; 8]);
         from.read_exact(&mut set).and_then(|()| from.read_exact(&mut decree))?;
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
 
-    /// Writes the state of the checkpoint of decree `at`. The position may be later, if the state is a copy or has outlived a restart.
+    /// Writes a pointer as the state of the checkpoint of decree `at`. This position may be later than `at`, if the state is a copy or has
+    /// outlived a restart.
     ///
     /// # Errors
-    /// Those of `into`.
+    /// When writing to `into` fails.
     pub fn write_pointer(&self, at: Decree, into: &mut dyn Write) -> io::Result<()> {
         into.write_all(MAGIC)?;
         into.write_all(&StoredPosition { decree: self.decree.min(at), ..*self }.encode())
     }
 
-    /// The pointer in a checkpoint. `None` if it holds a whole state, which can be read next.
+    /// Reads the pointer in a checkpoint. `None` if the checkpoint holds a whole state, which the caller can then read.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -97,20 +99,22 @@ pub struct Mismatch {
     is_foreign: bool,
 }
 
-/// What a directory knows about the states that can belong to it.
+/// The facts about a directory that determine which stored states can belong to it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// Its history, if that has an identity.
+    /// The directory's set and that set's ancestors, if the set has an identity.
     pub lineage: Option<Lineage>,
-    /// No replica is known to have voted from it, as when a tool has just made it. So it has no loss that would explain a later state.
+    /// No replica is known to have voted from the directory, as when a tool has just made it. So lost log entries cannot explain a state
+    /// that is ahead of the log.
     pub is_unused: bool,
-    /// The caller names other members than the directory has voted with. A checkpoint would make that list permanent.
+    /// The caller's list of members differs from the list that the replica has voted with. A checkpoint would make the caller's list
+    /// permanent.
     pub has_other_list: bool,
 }
 
 impl Provenance {
-    /// The identity of its set.
+    /// The identity of the directory's set.
     #[must_use]
     pub fn set(&self) -> Option<SetId> {
         self.lineage.as_ref().map(|lineage| lineage.set)
@@ -120,18 +124,18 @@ impl Provenance {
         self.lineage.as_ref().map_or(&[], |lineage| &lineage.forks)
     }
 
-    /// Whether a state names another history, or an ancestor after the fork [V7-45].
+    /// Whether a state belongs to an unrelated set, or to an ancestor set at a decree after the fork [V7-45].
     fn is_foreign(&self, stored: StoredPosition, pointer: Option<StoredPosition>) -> bool {
         let Some(set) = stored.set.filter(|set| Some(*set) != self.set()) else { return false };
         match self.forks().iter().find(|fork| fork.parent == set) {
             Some(fork) => stored.decree > fork.decree,
-            // Earlier releases have noted no fork. There only the checkpoint names the parent.
+            // Earlier releases did not record forks. In their directories, only the checkpoint names the parent set.
             None => pointer.and_then(|pointer| pointer.set) != Some(set),
         }
     }
 }
 
-/// What a restart does with a stored state.
+/// What a restarting replica does with a stored state.
 #[derive(Clone, Copy, Debug)]
 pub struct Resume {
     stored: StoredPosition,
@@ -162,7 +166,7 @@ impl Resume {
         Resume::of(stored, &Provenance { lineage, ..Provenance::default() }, checkpoint)
     }
 
-    /// Compares a stored state with the checkpoint that the restart has chosen.
+    /// Compares a stored state with the checkpoint that the replica restarts from.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -176,8 +180,8 @@ impl Resume {
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
         let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // A state that is left from before a restore may happen to be within the new log. That ends one decree after the backup, or at
-        // a cut, whose decree the state may have executed as a whole.
+        // A state that is left over from before a restore may happen to be within the new log. The new log ends one decree after the
+        // backup, or at a cut, whose decree the state may have executed as a whole.
         let is_nameless = stored.set.is_none() && directory.set().is_some();
         let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
         Ok(Resume {
@@ -203,7 +207,7 @@ impl Resume {
         self.is_short && !self.is_whole
     }
 
-    /// The last decree that the application is not given, because it has executed it or cannot.
+    /// The last decree that the replay skips, because the application has already executed it or cannot execute it.
     #[must_use]
     pub const fn skips_through(&self) -> Decree {
         if self.is_foreign || self.lacks_state() {
@@ -215,7 +219,7 @@ impl Resume {
         }
     }
 
-    /// The last decree in the stored state. 0 if that is half loaded.
+    /// The last decree in the stored state. It is 0 if the state is half loaded.
     #[must_use]
     pub const fn stored_decree(&self) -> Decree {
         self.stored.decree

@@ -39,8 +39,8 @@ pub(super) fn write_some_at(file: &File, offset: u64, bytes: &[u8]) -> io::Resul
     std::os::windows::fs::FileExt::seek_write(file, bytes, offset)
 }
 
-/// Writes with direct I/O. False if the file system or the device does not allow that for these bytes, such as one with sectors
-/// of 4 KiB.
+/// Writes with direct I/O. False if the file system or the device does not allow that for these bytes, as with a device that has sectors of
+/// 4 KiB.
 #[cfg(target_os = "linux")]
 pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<bool> {
     use std::cell::RefCell;
@@ -49,7 +49,7 @@ pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Res
 
     use memmap2::{Advice, MmapMut};
 
-    /// The size of a huge page. A device takes one such page up to twice as fast as the same bytes in scattered small ones.
+    /// The size of a huge page. A device writes one such page up to twice as fast as the same bytes in scattered small pages.
     const PIECE: usize = 2 * 1024 * 1024;
     thread_local! {
         /// Contains one aligned piece. The rest is never touched, and takes no memory.
@@ -58,7 +58,7 @@ pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Res
             let _ = buffer.advise(Advice::HugePage);
         }));
     }
-    // Readers share `file`, so it cannot take the flag.
+    // Open the file again. Readers share `file`, so `O_DIRECT` cannot be set on it.
     let same = format!("/proc/thread-self/fd/{}", file.as_raw_fd());
     let Ok(direct) = File::options().write(true).custom_flags(libc::O_DIRECT).open(same) else {
         return Ok(false);
@@ -103,7 +103,7 @@ pub(super) const fn reserve(_file: &File, _end: u64) {}
 #[cfg(target_os = "linux")]
 pub(super) fn discard(file: &File, offset: u64, length: u64) {
     use rustix::fs::FallocateFlags;
-    // This is a hint: if it fails, the blocks go with the file.
+    // This is a hint: if it fails, the blocks are released when the file is deleted.
     let _ =
         rustix::fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length);
 }
@@ -112,8 +112,8 @@ pub(super) fn discard(file: &File, offset: u64, length: u64) {
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn discard(_file: &File, _offset: u64, _length: u64) {}
 
-/// Removes the clean pages of a file after `offset` from the page cache, so that they are read from the device again.
-/// Without a length, that is all up to the end.
+/// Removes the clean pages of a file after `offset` from the page cache, so that they are read from the device again. Without a length, the
+/// range extends to the end of the file.
 #[cfg(target_os = "linux")]
 pub(super) fn leave_cache(file: &File, offset: u64, length: Option<NonZeroU64>) {
     // This is a hint: a file system without a device has no other copy to read.
@@ -239,7 +239,7 @@ pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The device and the inode. Windows needs none: it does not remove or replace the directory of an open file.
+/// The device and the inode. Windows needs no such id: it does not remove or replace the directory of an open file.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "other systems have none")]
 pub(super) fn file_id(metadata: &std::fs::Metadata) -> Option<(u64, u64)> {

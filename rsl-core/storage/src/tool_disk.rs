@@ -75,13 +75,13 @@ mod guarded {
     use crate::directory::parent;
     use crate::format::TEMP_DIRECTORY;
 
-    /// Linux can use a directory that it may not list.
+    /// With `O_PATH`, a process on Linux can use a directory that it has no permission to list.
     #[cfg(target_os = "linux")]
     const SEARCH: OFlags = OFlags::PATH;
     #[cfg(not(target_os = "linux"))]
     const SEARCH: OFlags = OFlags::RDONLY;
 
-    /// The system reports a link that it has not followed as a loop, or as no directory.
+    /// Gives a clear error for a symbolic link that was not followed. The system reports it only as a loop, or as "not a directory".
     fn explain(path: &Path, error: rustix::io::Errno) -> io::Error {
         if path.is_symlink() && error != rustix::io::Errno::EXIST {
             return io::Error::other(format!(
@@ -97,12 +97,12 @@ mod guarded {
         if !path.ends_with(TEMP_DIRECTORY) {
             return Ok(fs::open(path, flags, Mode::empty())?.into());
         }
-        // Whoever opens a member directory deletes the files in this one.
+        // `Temp` must not be a link, because opening a member directory deletes the files in `Temp`.
         flags |= OFlags::NOFOLLOW;
         fs::open(path, flags, Mode::empty()).map(File::from).map_err(|error| explain(path, error))
     }
 
-    /// The open directory of a path, and its name in there.
+    /// Opens the parent directory of a path, and returns it with the file name.
     fn find(path: &Path) -> io::Result<(File, &OsStr)> {
         Ok((open_directory(parent(path))?, path.file_name().ok_or(io::ErrorKind::InvalidInput)?))
     }
@@ -113,10 +113,10 @@ mod guarded {
         opened.map(File::from).map_err(|error| explain(path, error))
     }
 
-    /// Gives something new the owner of its directory, and those of its permissions that `inherited` names.
+    /// Gives a new file or directory the owner of its parent directory, and the parent's permission bits that are set in `inherited`.
     fn give_away(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
         let above = directory.metadata()?;
-        // Only root may give a file away. Another user needs at most the group.
+        // Only root may change the owner. Another user needs to set at most the group.
         let _ = fchown(new, Some(above.uid()), Some(above.gid()))
             .or_else(|_| fchown(new, None, Some(above.gid())));
         if disk == ToolDisk::InPlace {
@@ -147,14 +147,15 @@ mod guarded {
             None if path.ends_with(TEMP_DIRECTORY) && path.symlink_metadata().is_ok() => {
                 open_directory(path).map(drop)
             }
-            // It exists already, or this gives the reason.
+            // Either the directory exists already, or this call returns the reason why it cannot be created.
             None => OsDisk.create_dir(path),
         }
     }
 
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         let (source, target) = (find(from)?, find(to)?);
-        // Nobody gains access to a file by its replacement. A second name would show that the new file is not the tool's own.
+        // Replacing a file must not widen access to it. A new file with a second hard link is not the tool's own, so its permissions stay
+        // unchanged.
         if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file)
             && let Ok(new) = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)
             && let Some(own) = new.metadata().ok().filter(|own| own.nlink() == 1)

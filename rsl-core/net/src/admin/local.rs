@@ -14,9 +14,9 @@ use crate::wire::admin::{Request, read_frame};
 
 /// The longest wait for a tool to send or take bytes.
 pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Further connections are closed at once.
+/// The maximum number of open connections. Further connections are closed at once.
 pub(super) const MAX_CONNECTIONS: usize = 16;
-/// The pause after a connection could not be accepted, as for a lack of descriptors.
+/// The pause after a connection could not be accepted, for example because no file descriptors are left.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers requests on a local socket. Dropping it ends all connections and removes the socket.
@@ -32,7 +32,7 @@ impl LocalServer {
     /// Listens at `path`. A socket that an earlier process has left there is replaced.
     ///
     /// # Errors
-    /// When the path is too long, another file or a running replica has it, or its directory cannot be written.
+    /// When the path is too long, another file or a running replica occupies the path, or its directory cannot be written.
     pub fn start(path: &Path, source: Arc<dyn LearnSource>) -> io::Result<LocalServer> {
         let ((listener, entrance), for_thread) = (system::listen(path)?, Arc::clone(&source));
         let thread = spawn("rsl admin", source, move || accept(listener, &for_thread), ())?;
@@ -43,14 +43,15 @@ impl LocalServer {
 impl Drop for LocalServer {
     fn drop(&mut self) {
         if self.entrance.close().is_ok() {
-            // The thread has reported its panic.
+            // If the thread panicked, it has already reported the panic.
             let _ = self.thread.take().map(JoinHandle::join);
         }
     }
 }
 
 fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>) {
-    // Only its thread keeps a connection open, because a tool sees the end of a pipe when that is closed.
+    // The references are weak, so that a connection closes when its thread ends. A tool sees the end of a pipe only when the pipe is
+    // closed.
     let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
     while let Some(stream) = listener.next(IO_TIMEOUT) {
         open.extract_if(.., |(_, thread)| thread.is_finished()).for_each(|(_, thread)| drop(thread.join()));

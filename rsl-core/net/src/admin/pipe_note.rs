@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 
 /// How the names of our pipes begin. Hexadecimal digits follow.
 pub(super) const PREFIX: &str = r"\\.\pipe\rsl-admin-";
-/// No note has as many bytes.
+/// A valid file is shorter than this many bytes.
 const LIMIT: usize = 512;
 
 /// The two lines of the file.
@@ -17,10 +17,10 @@ pub(super) struct PipeNote {
 }
 
 impl PipeNote {
-    /// `None` means that the file is empty or holds zeros, as after a power failure while it was written.
+    /// Reads the file. `None` means that the file is empty or holds zeros, as after a power failure while it was written.
     ///
     /// # Errors
-    /// When it cannot be read, or is some other file.
+    /// When the file cannot be read, or has another format.
     pub(super) fn read(file: &File) -> io::Result<Option<PipeNote>> {
         let mut bytes = Vec::new();
         let is_short = file.take(LIMIT as u64).read_to_end(&mut bytes)? < LIMIT;

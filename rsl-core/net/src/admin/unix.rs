@@ -19,7 +19,7 @@ use crate::socket::{read_in_time, write_in_time};
 
 const STOP: Token = Token(0);
 
-/// Listens at `path`, in place of what an earlier process has left there.
+/// Listens at `path`, and replaces a socket that an earlier process has left there.
 pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     let address = address(path)?;
     if is_left_over(path) {
@@ -27,7 +27,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.bind(&address)?;
-    // Nobody can connect before it listens.
+    // Nobody can connect before `listen`, so the permissions are set in time.
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     socket.listen(16)?;
     socket.set_nonblocking(true)?;
@@ -37,7 +37,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     Ok((Listener { _not_inherited: NotInherited::new(&socket), socket, poll }, entrance))
 }
 
-/// The system calls a path that is too long an invalid argument.
+/// Converts a path to a socket address, with a clear error if the path is too long. The system would report only an invalid argument.
 fn address(path: &Path) -> io::Result<SockAddr> {
     SockAddr::unix(path).map_err(|error| {
         let limit = if cfg!(any(target_os = "linux", target_os = "android")) { 107 } else { 103 };
@@ -49,7 +49,7 @@ fn address(path: &Path) -> io::Result<SockAddr> {
     })
 }
 
-/// The id of the user at the other end, where the system tells it.
+/// The id of the user at the other end, if the system reports it.
 pub(super) fn user(stream: &Stream) -> Option<u32> {
     rsl_core_system::peer_user(&stream.0)
 }
@@ -64,7 +64,7 @@ fn is_left_over(path: &Path) -> bool {
         && UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// The socket as its owner holds it.
+/// The handle with which the server closes its socket.
 #[derive(Debug)]
 pub(super) struct Entrance {
     path: PathBuf,
@@ -74,7 +74,7 @@ pub(super) struct Entrance {
 impl Entrance {
     /// Removes the socket, and stops its listener.
     pub(super) fn close(&self) -> io::Result<()> {
-        // The next start replaces a socket that stays.
+        // If the socket cannot be removed, it is replaced at the next start.
         let _ = fs::remove_file(&self.path);
         self.stop.wake()
     }
@@ -87,9 +87,9 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Waits for a tool, whose reads and writes get `timeout`. `None` means that the entrance is closed.
+    /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has closed the socket.
     pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
-        // The first look does not wait, and lets no row of tools hide the end.
+        // Poll once without waiting before accepting, so that a steady stream of connections cannot hide the stop signal.
         let (mut events, mut wait) = (Events::with_capacity(2), Some(Duration::ZERO));
         loop {
             let polled = self.poll.poll(&mut events, wait);
@@ -102,7 +102,7 @@ impl Listener {
             }
             match self.socket.accept().and_then(|(stream, _)| Stream::accepted(stream.into(), timeout)) {
                 Ok(stream) => return Some(stream),
-                // No event follows another error, such as a lack of descriptors.
+                // After an error other than `WouldBlock`, such as a lack of descriptors, no event follows. So retry after a pause.
                 Err(error) => wait = (error.kind() != io::ErrorKind::WouldBlock).then_some(ACCEPT_PAUSE),
             }
         }

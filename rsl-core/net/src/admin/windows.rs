@@ -1,8 +1,8 @@
 //! The local socket of Windows: a named pipe, which tools find through the file at the socket's path.
 //!
-//! Any user may make a pipe of any free name. So each start draws a name that nobody can take beforehand. Others can list it, and take
-//! it when the replica has ended. So a tool believes the file only while a replica holds that open, and only a pipe of the account
-//! that the file names.
+//! Any user may create a pipe under any free name. So the replica picks a random name at each start, which nobody can take beforehand.
+//! Other users can list the name, and take it after the replica has ended. So a tool trusts the file only while a replica holds the file
+//! open, and accepts only a pipe owned by the account that the file names.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
@@ -35,7 +35,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     Ok((Listener(listener), Entrance { path: path.to_owned(), _held: file, stopper }))
 }
 
-/// Opens the file as its only writer, unless it is some other file.
+/// Opens the file as its only writer. Fails if the file holds anything other than a note about a pipe.
 fn claim(path: &Path) -> io::Result<File> {
     let (mut options, begun) = (options_for(path)?, Instant::now());
     options.write(true).create(true).truncate(false).share_mode(NO_OTHER_WRITER);
@@ -50,7 +50,7 @@ fn claim(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Options that read the file at `path`. Whoever knows pipes may have given the name of one instead.
+/// Options that read the file at `path`. Fails if the user has given the name of a pipe instead of a file.
 fn options_for(path: &Path) -> io::Result<OpenOptions> {
     if let Some(Component::Prefix(prefix)) = path.components().next()
         && matches!(prefix.kind(), Prefix::DeviceNS(name) if name.eq_ignore_ascii_case("pipe"))
@@ -67,11 +67,11 @@ fn is_held(error: &io::Error) -> bool {
     error.raw_os_error() == Some(ERROR_SHARING_VIOLATION)
 }
 
-/// The file and the pipe as their owner holds them.
+/// The handle with which the server holds the file open, and closes the pipe.
 #[derive(Debug)]
 pub(super) struct Entrance {
     path: PathBuf,
-    /// It is open for writing, which tells it from a file that is left over, and from a copy.
+    /// The file stays open for writing. That distinguishes it from a leftover file and from a copy.
     _held: File,
     stopper: Stopper,
 }
@@ -79,7 +79,7 @@ pub(super) struct Entrance {
 impl Entrance {
     /// Removes the file, and stops the listener.
     pub(super) fn close(&self) -> io::Result<()> {
-        // The next start replaces a file that stays.
+        // If the file cannot be removed, it is replaced at the next start.
         let _ = fs::remove_file(&self.path);
         self.stopper.stop()
     }
@@ -88,7 +88,7 @@ impl Entrance {
 pub(super) struct Listener(rsl_windows_pipe::Listener);
 
 impl Listener {
-    /// Waits for a tool, whose reads and writes get `timeout`. `None` means that the entrance is closed.
+    /// Waits for a tool to connect, and sets `timeout` for reads and writes. `None` means that the server has closed the pipe.
     pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
         loop {
             match self.0.accept() {

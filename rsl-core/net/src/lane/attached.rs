@@ -1,4 +1,4 @@
-//! The packets of a connection on its lane.
+//! Sends and receives the packets of a connection over its lane, a second and faster path to the peer.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,8 +18,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes read from or written to one lane before the next connection is served.
 const BUDGET: usize = 1024 * 1024;
 
-/// How far a lane is. The first packet in each direction is a greeting, which only proves that the lane works that way. All others
-/// take the lane when it works both ways.
+/// The state of a lane's handshake. The first packet in each direction is a greeting, which only shows that the lane works in that
+/// direction. Other packets use the lane once it works in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// The peer has not answered with its address.
@@ -42,11 +42,11 @@ pub(crate) struct Attached {
     lane: Box<dyn Lane>,
     state: State,
     greeting: Frame,
-    /// When the other end should have done its part, unless the lane is open.
+    /// The deadline for the peer's next step of the handshake. It does not apply to an open lane.
     deadline: Instant,
     decoder: PacketDecoder,
     written: u64,
-    /// The packets that may not have arrived. They have when so many bytes are confirmed.
+    /// The packets that may not have arrived, each with a byte count. A packet has arrived once that many bytes are confirmed.
     unconfirmed: VecDeque<(u64, Packet)>,
     pub(crate) readable: bool,
     pub(crate) writable: bool,
@@ -101,12 +101,12 @@ impl Attached {
         let mut queue = SendQueue::default();
         queue.push(Packet::new(self.greeting.clone(), Instant::default(), None));
         self.write(&mut queue, &mut Vec::new())?;
-        // Over TCP it would say nothing.
+        // Never resend the greeting over TCP, where it would not show that the lane works.
         self.unconfirmed.clear();
         Ok(())
     }
 
-    /// Handles the greeting of the peer. Returns false if this packet is none.
+    /// Handles the greeting of the peer. Returns false if this packet is not a greeting.
     fn is_greeting(&mut self) -> io::Result<bool> {
         let is_greeting = matches!(self.state, State::Greeted | State::Accepted);
         if self.state == State::Accepted {
@@ -129,12 +129,12 @@ impl Attached {
         self.state == State::Open
     }
 
-    /// Ends writing. Returns whether packets could take this lane.
+    /// Stops writing to the lane. Returns whether the lane was open.
     pub(crate) fn fail(&mut self) -> bool {
         std::mem::replace(&mut self.state, State::Failed) == State::Open
     }
 
-    /// Whether the other end has not done its part in time.
+    /// Whether the peer has missed the deadline of the handshake.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         !self.is_open() && self.deadline <= now
     }
@@ -173,7 +173,7 @@ impl Attached {
         Ok(total)
     }
 
-    /// Writes packets until the lane is full, the queue is empty, or the limit per turn is reached.
+    /// Writes packets until the lane is full, the queue is empty, or [`BUDGET`] is reached.
     pub(crate) fn write(&mut self, queue: &mut SendQueue, done: &mut Vec<Packet>) -> io::Result<()> {
         let mut total = 0;
         while self.writable && !queue.is_empty() && total < BUDGET {
@@ -211,7 +211,7 @@ impl Attached {
 pub(crate) enum Failed {
     /// The lane alone.
     Lane(io::Error),
-    /// The connection, because of what has arrived.
+    /// The whole connection, because of a packet that arrived on the lane.
     Connection(Closed),
 }
 

@@ -1,4 +1,5 @@
-//! How two replicas agree on a lane: an offer and an answer in status messages, then a greeting in each direction on the lane.
+//! How two replicas agree on a lane (a second, faster path): an offer and an answer in status messages, then a greeting in each direction
+//! on the lane.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -40,7 +41,7 @@ impl Offers {
 }
 
 impl PacketService {
-    /// Handles the offers and answers of this turn, and offers lanes to peers that know them.
+    /// Handles the offers and answers that have just arrived, and offers lanes to peers that support them.
     pub(crate) fn exchange_lanes(&mut self, now: Instant) {
         for (id, peer) in self.reception.take_lanes() {
             let Ok(token) = usize::try_from(id.0) else { continue };
@@ -89,7 +90,7 @@ impl PacketService {
             match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
                 Ok(lane) => {
                     let offer = greeting.announcement.with(None, Some(lane.address()));
-                    // The greeting was encoded before.
+                    // Encoding cannot fail, because the same greeting was encoded successfully before.
                     if let Ok(frame) = Frame::new(&greeting.message, Some(&offer)) {
                         outbound.queue.push(Packet::new(frame, now + self.settings.send_timeout, None));
                         connection.lane = Some(lane);
@@ -115,7 +116,7 @@ impl PacketService {
         }
     }
 
-    /// Creates the other end of a lane that a member offers. It replaces an earlier one.
+    /// Creates the other end of a lane that a member offers. The new lane replaces any earlier lane of the connection.
     fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
         let Some(inbound) = self.inbound.get_mut(token).filter(|inbound| inbound.is_member) else { return };
@@ -165,7 +166,7 @@ impl PacketService {
         }
     }
 
-    /// This end of a lane, if this message is the next answer to the peer that has offered it.
+    /// Returns the local address of a lane, if `message` is the first status response to the peer that offered the lane.
     pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
         match (to, message) {
             (Destination::Connection(ConnectionId(id)), Message::StatusResponse(_))
@@ -177,8 +178,8 @@ impl PacketService {
         }
     }
 
-    /// Lanes for a copy from this learn port, if the connection to its replica has one. It may not be open yet, because a replica copies
-    /// most when it has just started.
+    /// The provider of lanes for a copy from this learn port, if the packet connection to that replica has a lane. That lane need not be
+    /// open yet, because a replica copies most when it has just started.
     pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
         let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;
@@ -186,7 +187,7 @@ impl PacketService {
         connection.lane.is_some().then(|| Arc::clone(lanes))
     }
 
-    /// The connections whose packets take a lane.
+    /// The number of connections whose packets use a lane.
     #[must_use]
     pub fn open_lanes(&self) -> usize {
         self.connections()

@@ -1,4 +1,4 @@
-//! Where the lanes of a replica come from.
+//! The providers of a replica's lanes (faster paths to its peers): the application, or the trunks of the process.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -13,7 +13,7 @@ use crate::wire::Announcement;
 /// A replica has lanes of one kind at most.
 #[derive(Debug)]
 pub(crate) enum LaneKind {
-    /// Those of the application, such as RDMA.
+    /// Lanes that the application provides, such as RDMA.
     Given(Arc<dyn Lanes>),
     Trunks(Access),
 }
@@ -40,7 +40,7 @@ impl LaneKind {
         !connection.has_tls() || matches!(self, LaneKind::Given(lanes) if lanes.is_trusted())
     }
 
-    /// Creates an end for a connection of the replica with the address `local`.
+    /// Creates one end of a lane for a connection of the replica with the address `local`.
     pub(super) fn open(&self, local: Ipv4Addr, connection: &Connection) -> io::Result<Box<dyn Lane>> {
         match self {
             LaneKind::Given(lanes) => lanes.open(),

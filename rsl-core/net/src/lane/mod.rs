@@ -1,7 +1,7 @@
 //! Lanes: a second, faster path between two replicas that are connected already, such as RDMA.
 //!
-//! The ends of a lane exchange their addresses in status messages on the connection, so that only new replicas ever see them. The
-//! packets of the connection then take the lane. When it fails, the connection continues without it.
+//! The ends of a lane exchange their addresses in status messages on the connection, so that only new replicas ever see them. The packets
+//! of the connection then take the lane. When the lane fails, the connection continues without it.
 //!
 //! | file | job |
 //! |---|---|
@@ -35,7 +35,7 @@ pub trait Lanes: Debug + Send + Sync {
     /// When the system has no such lanes, or no resources for one.
     fn open(&self) -> io::Result<Box<dyn Lane>>;
 
-    /// Whether lanes may carry without encryption what the replica encrypts with TLS otherwise.
+    /// Whether these lanes may carry traffic unencrypted, even if the replica otherwise uses TLS.
     fn is_trusted(&self) -> bool;
 }
 
@@ -54,7 +54,7 @@ pub trait Lane: Debug + Send {
     /// When the address is of another kind, or the system refuses the connection.
     fn connect(&mut self, peer: &LaneAddress) -> io::Result<()>;
 
-    /// Reports that reading or writing is possible.
+    /// The event source that reports when reading or writing is possible.
     fn source(&mut self) -> &mut dyn Source;
 
     /// The number of written bytes that have arrived at the other end.
@@ -69,7 +69,7 @@ pub trait Lane: Debug + Send {
     /// See [`Lane`].
     fn write(&mut self, buffers: &[IoSlice<'_>]) -> io::Result<usize>;
 
-    /// Reads bytes into `buffer` and returns how many, which is more than none.
+    /// Reads bytes into `buffer` and returns how many, which is at least 1.
     ///
     /// # Errors
     /// See [`Lane`].

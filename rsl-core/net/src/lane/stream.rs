@@ -1,4 +1,4 @@
-//! A lane for the copy of a file. Its calls wait.
+//! Copies a file over a lane, a faster path beside the TCP connection. All calls block.
 
 use std::io::{self, IoSlice};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::wire::LaneAddress;
 /// How long a call waits before it checks again whether the transfer was cancelled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The bytes of a transfer in pieces, each with its length before it. A piece without bytes is the end.
+/// A transfer as a sequence of length-prefixed pieces. An empty piece marks the end.
 #[derive(Debug)]
 pub(crate) struct LaneStream {
     lane: Box<dyn Lane>,
@@ -86,7 +86,7 @@ impl LaneStream {
         Ok(())
     }
 
-    /// Sends the end, and waits until everything has arrived.
+    /// Sends the end marker, and waits until everything has arrived.
     pub(crate) fn finish(&mut self, check: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
         self.send(&[], check)?;
         let written = self.written;

@@ -44,7 +44,7 @@ struct Client {
     request: Option<Request>,
     /// The learner's end of a lane for the answer.
     lane: Option<LaneAddress>,
-    /// Whether it belongs to a member, by its address or by the id in its request.
+    /// Whether the connection belongs to a member, by its address or by the id in its request.
     is_member: bool,
 }
 
@@ -99,10 +99,10 @@ pub(super) struct Acceptor {
     source: Arc<dyn LearnSource>,
     shared: Arc<Shared>,
     poller: Poller,
-    /// The threads that answer, on an event loop. Otherwise each answer gets a thread.
+    /// The shared threads that answer requests, if the acceptor runs on an event loop. Otherwise each answer gets its own thread.
     workers: Option<Arc<Workers>>,
     listener: Listener,
-    /// The connections that have sent something since the last turn.
+    /// The connections that have sent something since they were last read.
     ready: Vec<usize>,
     started: std::time::Instant,
     clients: BTreeMap<usize, Client>,
@@ -113,7 +113,7 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// With a `host`, its event loop waits for the sockets. Otherwise [`run`](Self::run) does.
+    /// Opens the learn port. With a `host`, the host's event loop waits for the sockets. Otherwise [`run`](Self::run) waits for them.
     pub(super) fn listen(
         settings: LearnSettings,
         source: Arc<dyn LearnSource>,
@@ -188,14 +188,13 @@ impl Acceptor {
         self.shared.waiting.store(self.clients.len(), Ordering::Release);
     }
 
-    /// When the next turn is due without an event.
+    /// When the acceptor must run next, even if no event arrives.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let is_ready = |client: &Client| client.request.is_some();
         let silent =
             self.clients.values().filter(|client| !is_ready(client)).map(|client| client.since).min();
         let late = silent.map(|since| since + self.settings.receive_timeout);
-        // When a thread ends it wakes this one. If a thread could not be created, this thread must retry after the
-        // pause.
+        // When an answering thread ends, it wakes this thread. If a thread could not be created, this thread must retry after the pause.
         let retry = self.clients.values().any(is_ready).then_some(self.serve_after);
         let retry = retry.filter(|at| *at > self.now());
         [late, retry, self.listener.deadline(), self.closed_connections.deadline()]

@@ -45,7 +45,7 @@ impl Way<'_> {
             }
         };
         send(self.stream, self.tls.as_deref_mut(), &lane_trailer(&lane.address()))?;
-        // The learner sends nothing but the end. Then it is ready.
+        // The learner sends only the end marker, which signals that it is ready.
         lane.read(&mut [0], &|| is_open(self.stream))?;
         self.lane = Some(lane);
         Ok(())
@@ -130,7 +130,7 @@ pub(super) fn answer(
         way.accept(&offered, &*lanes, settings.send_timeout)?;
     }
     for segment in segments {
-        // Only our own members name their set, and only they can return for the rest.
+        // Only members that run this library name their set in the request, and only they can resume an interrupted copy.
         let lent = Some(message.header())
             .filter(|header| matches!(message, Message::FetchCheckpoint(_)) && header.checksum != 0);
         lent.into_iter().for_each(|header| source.note_sending(header.decree, None));

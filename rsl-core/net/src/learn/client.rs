@@ -23,10 +23,10 @@ use crate::wire::{
 
 /// The maximum time for an answer, plus the time for the received bytes at [`MIN_RATE`] [HARD-364].
 const GRACE: Duration = Duration::from_secs(60);
-/// In bytes per second. Any link between replicas is much faster.
+/// The minimum transfer rate, in bytes per second. Any link between replicas is much faster.
 const MIN_RATE: u64 = 4 * 1024;
 
-/// How a server with TLS begins its refusal of a plain request.
+/// The first bytes with which a TLS server rejects an unencrypted request.
 const TLS_ALERT: &[u8] = &[0x15, 0x03];
 
 /// The timeouts of a learn client. Zero counts as one millisecond.
@@ -137,7 +137,7 @@ pub struct LearnStream {
 /// The lane of an answer.
 #[derive(Debug)]
 enum Offer {
-    /// None, and these bytes of the answer were read already.
+    /// No lane is used. The field holds the bytes of the answer that were already read.
     None(Vec<u8>),
     /// The server has not answered.
     Offered(Box<LaneStream>),
@@ -395,7 +395,7 @@ pub fn status_with(
     }
 }
 
-/// Whether a blocking socket has waited in vain. The systems have different errors for that.
+/// Whether a call on a blocking socket has timed out. The error for a timeout differs between operating systems.
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

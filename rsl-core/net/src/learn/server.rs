@@ -43,7 +43,7 @@ pub struct LearnSettings {
     pub max_connections: usize,
     /// The time limit of a transfer, plus the time for its bytes at `min_rate` [HARD-18].
     pub grace: Duration,
-    /// In bytes per second. Any link between replicas is faster.
+    /// The minimum transfer rate, in bytes per second. Any link between replicas is faster.
     pub min_rate: u64,
 }
 
@@ -94,12 +94,13 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, decree: Decree) -> Option<Segment>;
 
-    /// For a request that resumes the copy of a checkpoint: what takes the place of its beginning, and the rest [XFER-55].
+    /// Answers a request that resumes the copy of a checkpoint. Returns the 16 bytes that are sent instead of the part already copied, and
+    /// the rest of the file [XFER-55].
     fn rest_of_checkpoint(&self, _request: &Header) -> Option<([u8; 16], Segment)> {
         None
     }
 
-    /// The transfer of this checkpoint begins with `None`, and then ends with whether all of it has left.
+    /// Called with `None` when the transfer of a checkpoint begins. Called again when it ends, with whether the whole checkpoint was sent.
     fn note_sending(&self, _decree: Decree, _is_whole: Option<bool>) {}
 
     /// Whether the sender of this FetchVotes or FetchCheckpoint gets anything. By default everybody does.
@@ -107,10 +108,10 @@ pub trait LearnSource: Send + Sync + 'static {
         true
     }
 
-    /// Writes the answer to the request of a tool, and what follows it. By default there is none.
+    /// Writes the answer to the request of a tool, and any data after the answer. By default nothing is written.
     ///
     /// # Errors
-    /// When the connection fails, or what follows cannot be completed.
+    /// When the connection fails, or the data after the answer cannot be completed.
     fn administer(
         &self,
         _request: &admin::Request,
@@ -123,7 +124,7 @@ pub trait LearnSource: Send + Sync + 'static {
     /// Like [`administer`](Self::administer), which it calls by default, for a source that logs who has asked.
     ///
     /// # Errors
-    /// The same.
+    /// Like [`administer`](Self::administer).
     fn administer_for(
         &self,
         request: &admin::Request,
@@ -148,7 +149,7 @@ pub trait LearnSource: Send + Sync + 'static {
         None
     }
 
-    /// What the log lines of the server belong to.
+    /// The tracing span for the log lines of the server.
     fn span(&self) -> tracing::Span {
         tracing::Span::none()
     }
@@ -171,7 +172,7 @@ pub struct LearnServer {
 #[derive(Debug)]
 enum Accepting {
     Thread(Option<JoinHandle<()>>),
-    /// On an event loop. The channel closes when it has ended.
+    /// On an event loop. The channel closes when the acceptor has ended.
     Hosted(Receiver<()>),
 }
 
@@ -210,7 +211,7 @@ pub(super) struct Shared {
 pub(super) struct Served {
     pub(super) stream: Arc<TcpStream>,
     pub(super) is_member: bool,
-    /// Whether it was ended to make room for a member.
+    /// Whether the connection was ended to make room for a member.
     pub(super) displaced: bool,
 }
 
@@ -270,7 +271,7 @@ impl Drop for LearnServer {
                     tracing::error!("the accept thread of the learn port panicked");
                 }
             }
-            // An error means that it is gone.
+            // An error means that the acceptor has ended.
             Accepting::Hosted(ended) => drop(ended.recv()),
         }
         let mut served = self.shared.served.lock();
@@ -284,7 +285,7 @@ impl Drop for LearnServer {
         let have_ended = served.is_empty();
         drop(served);
         if have_ended {
-            // Each has reported its panic to the source.
+            // A thread that panicked has already reported the panic to the source.
             std::mem::take(&mut *self.shared.threads.lock())
                 .into_iter()
                 .for_each(|thread| drop(thread.join()));
@@ -323,8 +324,8 @@ impl Drop for Slot {
     }
 }
 
-/// Starts a thread, or uses one of those that replicas on event loops share. `last` is dropped after everything that refers
-/// to the source.
+/// Runs `body` on a new thread, or on one of the worker threads that replicas on event loops share. `last` is dropped after everything that
+/// refers to the source.
 pub(super) fn run_answer(
     source: Arc<dyn LearnSource>,
     workers: Option<&Arc<Workers>>,

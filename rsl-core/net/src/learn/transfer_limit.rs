@@ -17,7 +17,7 @@ impl TransferLimit {
         TransferLimit { started: Instant::now(), grace, rate: rate.max(1) }
     }
 
-    /// This time does not count, because the other side was not waited for.
+    /// Extends the limit by `time`, which was not spent waiting for the other side.
     pub(super) const fn excuse(&mut self, time: Duration) {
         self.grace = self.grace.saturating_add(time);
     }

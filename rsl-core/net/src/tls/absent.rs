@@ -1,4 +1,4 @@
-//! What takes the place of TLS in a build without the feature `tls`. No setting can ask for it then.
+//! Stubs that replace TLS in a build without the feature `tls`. In such a build, no setting can enable TLS.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::SocketAddrV4;

@@ -1,4 +1,4 @@
-//! The certificates in use, and how they follow their source and the clock [TLS-37].
+//! The certificates in use. They are updated when their source changes, and when they expire or become valid [TLS-37].
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,18 +13,18 @@ use super::verifier::configurations;
 use super::x509::expiry;
 use super::{Thumbprint, TlsError};
 
-/// While something is wrong, everything is read and reported again after so many seconds. The cause may be outside the source,
-/// such as a missing root of the system or the right to use a key.
+/// While the certificates have a problem, they are reloaded and the problem is reported at this interval, in seconds. The cause may be
+/// outside their source, such as a missing system root or a missing permission to use a key.
 const RETRY: u64 = 60;
 
-/// What the settings in force were made from.
+/// The source, the certificates and the policy behind the current TLS settings.
 #[derive(Debug)]
 pub(super) struct Active {
     source: CertificateSource,
-    /// Of the content of the source. `None`: it could not be read.
+    /// A hash of the content of the source. `None` if the source could not be read.
     digest: Option<Thumbprint>,
     loaded: UnixTime,
-    /// Whether the source has no own certificate any more, so that the earlier ones are used.
+    /// Whether the source no longer has a certificate for this process, so that the earlier certificates stay in use.
     is_stale: bool,
     certificates: Certificates,
     policy: Arc<Policy>,
@@ -51,7 +51,7 @@ impl Active {
         Ok(Mode::Tls { client, server, policy: Some(Arc::clone(&self.policy)), expires })
     }
 
-    /// Reads the source if it has changed, and chooses the own certificate again. Returns whether the mode changes.
+    /// Reads the source if it has changed, and chooses this process's certificate again. Returns whether the mode changes.
     pub(super) fn refresh(&mut self, now: UnixTime) -> bool {
         let is_reloaded = self.reload(now);
         let candidates = candidates(&self.policy.rules, &self.certificates);
@@ -69,7 +69,7 @@ impl Active {
         is_reloaded || is_other
     }
 
-    /// Returns whether there is a new policy.
+    /// Reloads the certificates if needed. Returns whether there is a new policy.
     fn reload(&mut self, now: UnixTime) -> bool {
         let content = self.source.read();
         let digest = content.as_ref().ok().map(|content| content.digest());
@@ -89,7 +89,7 @@ impl Active {
         if candidates(&rules, &found).is_empty() {
             let error = no_certificate(&rules, &self.source, &found);
             tracing::error!(%error, "the earlier TLS certificates stay in use");
-            // Neither a new revocation list nor a successor with a listed subject waits for the repair.
+            // New revocation lists, and new certificates with a listed subject, take effect even before the source is repaired.
             let own = &mut self.certificates.own;
             own.retain(|earlier| found.own.iter().all(|new| new.cert[0] != earlier.cert[0]));
             own.extend(found.own);
@@ -97,7 +97,8 @@ impl Active {
             self.certificates.lists = found.lists;
         } else {
             tracing::info!(path = %self.source.path().display(), "TLS certificates were read again");
-            // A failed download leaves an empty file, whose name need not tell that it had a list.
+            // Keep the earlier revocation lists of files that are now unusable. A failed download leaves an empty file, and its name may
+            // not show that it held a list.
             found
                 .lists
                 .keep(&self.certificates.lists, |path| found.useless.iter().any(|useless| useless == path));

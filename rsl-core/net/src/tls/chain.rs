@@ -1,7 +1,7 @@
 //! Validates the chain of a peer against certificates from files and the roots of the system [TLS-36].
 //!
-//! The rules are those of RFC 5280, as Windows applies them for the legacy library. The crate `webpki` has the narrower ones of
-//! browsers, which refuse version 1, SHA-1, critical policies and a member's certificate that is an authority, too.
+//! The rules are those of RFC 5280, as Windows applies them for the legacy library. The crate `webpki` has the stricter rules of browsers,
+//! which refuse version 1, SHA-1, critical policies and a member's certificate that is also a certificate authority.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use super::policy::PeerRole;
 use super::revocation::Lists;
 use super::x509::{Name, is_self_issued, is_signed_by, is_valid_at, parse};
 
-/// The most issuers that are tried for one peer, who chooses the certificates that it sends.
+/// The maximum number of issuers that are tried for one peer. The limit is needed because the peer chooses the certificates that it sends.
 const MAX_ATTEMPTS: usize = 64;
 
 /// Microsoft's counterpart of the extended key usage.
@@ -39,7 +39,7 @@ const UNDERSTOOD: [&str; 13] = [
 const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
 const ANY_PURPOSE: &str = "2.5.29.37.0";
 const CLIENT_PURPOSES: &[&str] = &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.2"];
-/// With the two kinds of server-gated cryptography.
+/// The purposes accepted for a server. They include the two kinds of server-gated cryptography.
 const SERVER_PURPOSES: &[&str] =
     &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.1", "1.3.6.1.4.1.311.10.3.3", "2.16.840.1.113730.4.1"];
 
@@ -48,7 +48,7 @@ const SERVER_PURPOSES: &[&str] =
 pub(super) struct Trust {
     by_subject: HashMap<Name, Vec<CertificateDer<'static>>>,
     roots: Vec<CertificateDer<'static>>,
-    /// Trusted as issuers only.
+    /// Self-signed certificates whose private keys this process has. They are trusted only as issuers.
     own_roots: Vec<CertificateDer<'static>>,
     lists: Lists,
 }
@@ -80,7 +80,7 @@ impl Trust {
         }
     }
 
-    /// The local certificates with the name of this one's issuer.
+    /// The local certificates whose subject is the issuer named in `certificate`.
     pub(super) fn issuers_of(&self, certificate: &X509Certificate<'_>) -> &[CertificateDer<'static>] {
         self.by_subject.get(&Name::new(certificate.issuer())).map(Vec::as_slice).unwrap_or_default()
     }
@@ -89,7 +89,7 @@ impl Trust {
         self.roots.contains(certificate) || self.own_roots.contains(certificate)
     }
 
-    /// Checks trust, time, purpose and revocation. An issuer without any list is no error [TLS-19].
+    /// Checks trust, time, purpose and revocation. An issuer without a revocation list is not an error [TLS-19].
     pub(super) fn validate(
         &self,
         certificate: &CertificateDer<'_>,
@@ -143,7 +143,7 @@ impl<'a> Search<'a> {
         }))
     }
 
-    /// Time and purpose, which count for every certificate of a chain.
+    /// Checks the validity period and the purpose. Both checks apply to every certificate of a chain.
     fn check_alone(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         let subject = certificate.subject().to_string();
         if !is_valid_at(certificate, self.now) {
@@ -169,15 +169,15 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// `path`: the certificates below it, from that of the peer on.
+    /// Checks that `der` may issue the certificates below it. `path` lists them, beginning with the peer's certificate.
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let (issuer, is_root) = (parsed(der)?, self.trust.is_root(der));
         self.check_alone(&issuer)?;
-        // Windows knows more extensions than we do, and whoever has installed a root has accepted those that it has.
+        // Windows knows more extensions than we do, and whoever has installed a root has accepted the root's extensions.
         if !is_root {
             check_understood(&issuer)?;
         }
-        // The change of an authority's key does not make a path longer.
+        // Self-issued certificates, with which an authority changes its key, do not count towards the path length.
         let below =
             path[1..].iter().filter(|link| !parse(link).is_some_and(|link| is_self_issued(&link))).count();
         let is_authority = match issuer.basic_constraints() {
@@ -185,7 +185,7 @@ impl<'a> Search<'a> {
                 constraints.value.ca
                     && constraints.value.path_len_constraint.is_none_or(|most| below <= most as usize)
             }
-            // Old roots have no constraints. Neither have many self-signed certificates of members, whose keys are here.
+            // Old roots have no basic constraints. Many self-signed member certificates, whose keys this process has, lack them too.
             Ok(None) => self.trust.roots.contains(der) || (is_root && issuer.version() == X509Version::V1),
             Err(_) => false,
         };
@@ -197,7 +197,7 @@ impl<'a> Search<'a> {
         Err(format!("{:?} may not issue this certificate", issuer.subject().to_string()))
     }
 
-    /// `path` ends with a root.
+    /// Checks revocation and name constraints for a complete chain. `path` ends with a root.
     fn check_whole(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let links = path.iter().map(|der| parsed(der)).collect::<Result<Vec<_>, _>>()?;
         if self.check_revocation {
@@ -211,7 +211,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// `webpki` knows name constraints, and applies them only together with its other rules.
+    /// Checks name constraints with `webpki`, which applies them only together with its other rules.
     fn check_names(&self, path: &[&CertificateDer<'_>]) -> Result<(), webpki::Error> {
         let roots = [webpki::anchor_from_trusted_cert(path[path.len() - 1])?];
         let between: Vec<CertificateDer<'_>> =
@@ -241,7 +241,7 @@ fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The identifiers in a sequence. Those of application policies each start a sequence of their own.
+/// The purpose identifiers in an extension. In application policies, each identifier is the first item of a nested sequence.
 fn purposes(extension: &X509Extension<'_>) -> Vec<String> {
     let items = Vec::<Any<'_>>::from_der(extension.value).map(|(_, items)| items).unwrap_or_default();
     let identifier = |item: &Any<'_>| {

@@ -15,12 +15,12 @@ use super::revocation::Lists;
 use super::x509::{expiry, is_self_signed, is_signed_by, is_valid_at, parse};
 use super::{Thumbprint, TlsError};
 
-/// Where certificates are looked for if nobody says otherwise. On Windows as the legacy library does [TLS-9].
+/// The default source of certificates. On Windows, it is the store that the legacy library uses [TLS-9].
 const DEFAULT: &str = if cfg!(windows) { "winstore:LocalMachine/MY" } else { "dir:/etc/rsl/certs" };
 const WINDOWS_STORE: &str = "winstore:";
-/// Names another source.
+/// The environment variable that overrides the default source.
 const VARIABLE: &str = "RSL_TLS_CERTS";
-/// The revocation list of a large authority has tens of megabytes.
+/// The maximum size of a file. The revocation list of a large authority has tens of megabytes.
 const MAX_FILE: u64 = 64 << 20;
 /// A file with an unknown name is searched for revocation lists up to this size.
 const MAX_OTHER_FILE: u64 = 1 << 20;
@@ -48,8 +48,8 @@ pub enum CertificateSource {
 }
 
 impl CertificateSource {
-    /// The source that the environment variable `RSL_TLS_CERTS` names. Without it `/etc/rsl/certs`; on Windows the store `MY`
-    /// of the machine.
+    /// The source that the environment variable `RSL_TLS_CERTS` names. The default is `/etc/rsl/certs`; on Windows it is the store `MY` of
+    /// the machine.
     ///
     /// # Errors
     /// When the variable has an unknown form.
@@ -67,7 +67,7 @@ impl CertificateSource {
         }
     }
 
-    /// Reads everything there is.
+    /// Reads the whole content of the source.
     pub(super) fn read(&self) -> Result<Content, TlsError> {
         let content = match self {
             CertificateSource::Directory(path) => read_directory(path),
@@ -91,7 +91,8 @@ impl CertificateSource {
 pub(super) struct File {
     path: PathBuf,
     bytes: io::Result<Vec<u8>>,
-    /// Set for an unknown name in a directory: `root.pem.old` is not trusted any more.
+    /// Whether only revocation lists are taken from the file. This is set for unknown file names, so that `root.pem.old` is no longer
+    /// trusted.
     lists_only: bool,
 }
 
@@ -145,7 +146,7 @@ fn has_known_name(path: &Path) -> bool {
     EXTENSIONS.contains(&extension(path).as_str()) || has_name_of_list(path)
 }
 
-/// `ca.crl`, `crl.pem`, `ca-crl.der`, or `1a2b3c4d.r0` of `openssl rehash`.
+/// Whether the file is named like a revocation list: `ca.crl`, `crl.pem`, `ca-crl.der`, or `1a2b3c4d.r0` from `openssl rehash`.
 fn has_name_of_list(path: &Path) -> bool {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().to_lowercase();
     match extension(path).as_str() {
@@ -187,7 +188,7 @@ impl FromStr for CertificateSource {
 pub(super) enum Content {
     Files {
         files: Vec<File>,
-        /// Files with unknown names and no list. They may have had one before.
+        /// Files with unknown names and no revocation list. They may have held a list before.
         skipped: Vec<PathBuf>,
     },
     #[cfg(windows)]
@@ -195,7 +196,8 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// Changes with the content. Dates and lengths of files do not: a copy can keep both, and a repair of permissions does.
+    /// A hash that changes with the content. File dates and lengths would miss changes: a copy can keep both, and a repair of permissions
+    /// always does.
     pub(super) fn digest(&self) -> Thumbprint {
         match self {
             Content::Files { files, skipped } => {
@@ -226,11 +228,11 @@ impl Content {
 /// What the source contains.
 #[derive(Debug, Default)]
 pub(super) struct Certificates {
-    /// Certificates with their private keys. Each chain starts with the own certificate.
+    /// Certificates with their private keys. Each chain starts with this process's certificate.
     pub(super) own: Vec<Arc<CertifiedKey>>,
     /// Self-signed certificates of others.
     pub(super) roots: Vec<CertificateDer<'static>>,
-    /// Self-signed certificates whose keys are here. That makes none of them a trusted certificate of a peer.
+    /// Self-signed certificates whose private keys are in the source. That alone does not make them trusted when a peer presents them.
     pub(super) own_roots: Vec<CertificateDer<'static>>,
     /// All other certificates, which may sign those of peers.
     pub(super) intermediates: Vec<CertificateDer<'static>>,
@@ -239,7 +241,7 @@ pub(super) struct Certificates {
     pub(super) ignored: Vec<String>,
     /// The files without any part that can be used.
     pub(super) useless: Vec<PathBuf>,
-    /// Judges chains, in place of the roots and lists above.
+    /// The Windows chain engine, which validates chains in place of the roots and lists above.
     #[cfg(windows)]
     pub(super) engine: Option<rsl_windows_chain::Engine>,
 }
@@ -266,7 +268,7 @@ impl Found {
         if !has_list && (extension(path) == "crl" || (items.is_empty() && has_name_of_list(path))) {
             items.push(Item::Unusable(Kind::List, "the file has no revocation list".to_owned()));
         }
-        // A `.der` file that is cut short may have been anything.
+        // A truncated `.der` file may have held anything, including a revocation list.
         let is_cut = extension(path) == "der" && bytes.as_deref().is_ok_and(formats::is_cut_short);
         let is_list = has_list || is_cut || has_name_of_list(path);
         for item in items {
@@ -288,7 +290,8 @@ impl Found {
     }
 
     fn sort(mut self) -> Certificates {
-        // An issuer that was renewed with the same key is here twice, and the first one is sent.
+        // Sort valid and later-expiring certificates first. An issuer that was renewed with the same key appears twice, and the first match
+        // is sent to peers.
         let now = UnixTime::now();
         self.certificates.sort_by_cached_key(|der| {
             Reverse((parse(der).is_some_and(|parsed| is_valid_at(&parsed, now)), expiry(der)))
@@ -336,8 +339,8 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
     chain
 }
 
-/// A private key that every user can read protects nothing. It is a warning and no error, because volumes of container
-/// platforms have such modes by default.
+/// A private key that every user can read protects nothing. This is only a warning, because volumes of container platforms have such modes
+/// by default.
 fn warn_if_readable_by_all(path: &Path) {
     #[cfg(unix)]
     if let Ok(metadata) = fs::metadata(path) {

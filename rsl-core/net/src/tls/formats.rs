@@ -1,4 +1,4 @@
-//! Decodes one file: PEM, DER, PKCS#7 or PKCS#12. The content decides, and not the name.
+//! Decodes one file: PEM, DER, PKCS#7 or PKCS#12. The format is detected from the content, not from the file name.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -15,7 +15,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certific
 use super::pkcs12;
 use super::revocation::List;
 
-/// The first byte of everything in DER form that is of use here.
+/// The first byte of every DER object that this module reads.
 const SEQUENCE: u8 = 0x30;
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
@@ -35,7 +35,7 @@ pub(super) enum Kind {
     List,
     /// A key or a certificate.
     Other,
-    /// Only the name of the file can tell.
+    /// The content does not show what the part is. Only the file name can indicate that.
     Unknown,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
         }
         return items;
     }
-    // Key vaults hand out Base64 without the lines around it.
+    // Key vaults hand out Base64 without the BEGIN and END lines.
     let der =
         base64(&text).filter(|der| der.first() == Some(&SEQUENCE)).map_or(Cow::Borrowed(bytes), Cow::Owned);
     objects(path, &der, Kind::Unknown)
@@ -65,7 +65,8 @@ pub(super) fn is_cut_short(bytes: &[u8]) -> bool {
     bytes.first() == Some(&SEQUENCE) && Any::from_ber(bytes).is_err()
 }
 
-/// PEM is ASCII. Without all other bytes, UTF-16 and byte-order marks are gone, also in the middle of joined files.
+/// Keeps only the nonzero ASCII bytes, because PEM is ASCII. This converts UTF-16 and removes byte-order marks, even in the middle of
+/// concatenated files.
 fn ascii(bytes: &[u8]) -> String {
     bytes.iter().filter(|byte| (1..0x80).contains(*byte)).copied().map(char::from).collect()
 }
@@ -74,8 +75,8 @@ fn base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text.split_whitespace().collect::<String>().as_bytes()).ok()
 }
 
-/// Reads what follows `-----BEGIN `. Line ends and indentation play no role. The PEM readers of the crates pass over a section
-/// that does not start its line or is cut short, and a revocation list must not get lost like that.
+/// Reads what follows `-----BEGIN `. Line ends and indentation are ignored. The PEM readers of other crates skip a section that does not
+/// start its line or is cut short, and a revocation list must not get lost like that.
 fn section(path: &Path, text: &str) -> Vec<Item> {
     let (label, rest) = text.split_once(DASHES).unwrap_or((text, ""));
     let kind = match label {
@@ -132,7 +133,7 @@ fn object(path: &Path, der: &[u8], kind: Kind) -> Vec<Item> {
             |_| Item::Unusable(kind, "no certificate, revocation list, or key without a password".to_owned());
         return vec![PrivateKeyDer::try_from(der).map_or_else(unknown, |private| key(&private))];
     }
-    // Files without a password can lie beside those with one.
+    // Also try the empty password, because a directory may mix files with and without a password.
     match pkcs12::read(der, &pkcs12::password()).or_else(|error| pkcs12::read(der, "").map_err(|_| error)) {
         Ok(content) => {
             let certificates = content.certificates.into_iter().map(|der| Item::Certificate(der.into()));

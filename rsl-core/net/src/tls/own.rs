@@ -1,4 +1,4 @@
-//! Chooses the certificate that this process shows [TLS-11] [DEC-8].
+//! Chooses the certificate that this process presents to its peers [TLS-11] [DEC-8].
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use super::policy::{PeerRole, Policy, Rules};
 use super::x509::{display_name, expiry, is_valid_at, parse};
 use super::{Thumbprint, TlsError};
 
-/// A certificate gives way to its successor so long before it ends: longer than the time between two choices.
+/// A certificate is replaced by its successor this long before it expires. The margin exceeds the interval at which the certificate is
+/// chosen again.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The own certificates that the rules name, the preferred one first: that of thumbprint A, then B, then those of subject A, then
-/// B, and of each subject the one that ends last. There is none if thumbprints are set and name none [TLS-7].
+/// This process's certificates that match the rules, in order of preference: thumbprint A, thumbprint B, subject A, subject B. Within a
+/// subject, the certificate that expires last comes first. The result is empty if thumbprints are set and match no certificate [TLS-7].
 pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<CertifiedKey>> {
     let own = || certificates.own.iter().cloned();
     let named = |thumbprint: &Thumbprint| own().find(|own| thumbprint.names(&own.cert[0]));
@@ -39,11 +40,12 @@ pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) own: Arc<CertifiedKey>,
-    /// Why it is not valid now, or why peers with the same settings refuse it.
+    /// Why the certificate is not valid now, or why peers with the same settings refuse it.
     pub(super) flaw: Option<String>,
 }
 
-/// The first candidate that peers with the same settings accept now and after the margin; without one, the least flawed.
+/// Chooses the first candidate that peers with the same settings accept both now and after [`MARGIN`]. If there is none, chooses the least
+/// flawed candidate.
 pub(super) fn choose(candidates: &[Arc<CertifiedKey>], policy: &Policy, now: UnixTime) -> Option<Choice> {
     let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + MARGIN);
     // Without validation, peers accept an expired certificate. That is better than a valid one that they refuse.

@@ -5,7 +5,7 @@ use std::io;
 use rustls::pki_types::PrivateKeyDer;
 use x509_parser::asn1_rs::{Any, FromBer as _};
 
-/// The environment variable with the password of all PKCS#12 files. Without it they have none.
+/// The environment variable with the password of all PKCS#12 files. If it is not set, the password is empty.
 const PASSWORD: &str = "RSL_TLS_PASSWORD";
 
 pub(super) fn password() -> String {

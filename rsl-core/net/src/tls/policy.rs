@@ -18,14 +18,14 @@ pub(super) enum PeerRole {
     Server,
 }
 
-/// A subject and the certificates that may have issued one with that subject.
+/// An accepted subject, and the issuers from which a certificate with that subject is accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SubjectRule {
     pub(super) subject: String,
     pub(super) issuers: Vec<Thumbprint>,
 }
 
-/// What the setters were given: A and B of each. The settings by name may give more.
+/// The rules for accepting peers. The setters supply two thumbprints and two subjects, called A and B. The named settings may supply more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) thumbprints: Vec<Option<Thumbprint>>,
@@ -58,14 +58,14 @@ impl Rules {
     }
 }
 
-/// The rules together with the certificates that they are judged with.
+/// The rules together with the certificates that are needed to apply them.
 #[derive(Debug)]
 pub(crate) struct Policy {
     pub(super) rules: Rules,
     validator: Validator,
 }
 
-/// Who knows issuers and validates chains.
+/// The component that finds issuers and validates chains.
 #[derive(Debug)]
 enum Validator {
     Files(Trust),
@@ -88,7 +88,7 @@ impl Policy {
             let trust = SystemTrust::new(engine.clone(), certificates.intermediates.clone());
             return Policy { rules, validator: Validator::Windows(trust) };
         }
-        // Peers do not send their root, and it may be the issuer that a subject asks for.
+        // Peers do not send their root, and it may be the issuer that a subject rule requires.
         let needs_roots = rules.validate_chain || rules.subjects.iter().any(Option::is_some);
         let roots = if needs_roots { system() } else { Vec::new() };
         Policy { rules, validator: Validator::Files(Trust::new(certificates, roots)) }

@@ -21,13 +21,13 @@ pub(super) struct List {
     path: PathBuf,
     der: Vec<u8>,
     issuer: Name,
-    /// Its date and number: a later list has a greater one.
+    /// The date and number of the list. A later list has a greater value.
     edition: (i64, Option<BigUint>),
-    /// The part of the issuer's certificates that it covers. `None`: all.
+    /// The part of the issuer's certificates that the list covers. `None`: all.
     scope: Option<Vec<u8>>,
     is_delta: bool,
     reasons: HashMap<BigUint, ReasonCode>,
-    /// The public key that has signed it, once that is known. A long list is expensive to verify.
+    /// The public key that has signed the list, cached after the first successful check. A long list is expensive to verify.
     signer: OnceLock<Vec<u8>>,
 }
 
@@ -83,12 +83,12 @@ impl List {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     pub(super) usable: Vec<Arc<List>>,
-    /// Files that should hold a list and cannot be read, with the reasons. They may name anybody.
+    /// Files that should hold a list and cannot be read, with the reasons. Such a list could revoke any certificate.
     pub(super) unusable: Vec<String>,
 }
 
 impl Lists {
-    /// Adds the missing lists that `earlier` has from the files that `from` selects.
+    /// Carries over the lists of `earlier` that are missing here, if `from` returns true for their file.
     pub(super) fn keep(&mut self, earlier: &Lists, from: impl Fn(&Path) -> bool) {
         for list in earlier.usable.iter().filter(|list| from(&list.path)) {
             if !self.usable.iter().any(|known| known.der == list.der) {
@@ -97,8 +97,8 @@ impl Lists {
         }
     }
 
-    /// Fails when a list names the certificate, or when one that could name it cannot be used. `namesakes` are the local
-    /// certificates with the name of the issuer: an authority that has changed its key signs lists with each key.
+    /// Fails when a list names the certificate, or when a list that could name it cannot be used. `namesakes` are the local certificates
+    /// with the name of the issuer: an authority that has changed its key signs lists with each key.
     pub(super) fn check(
         &self,
         certificate: &X509Certificate<'_>,

@@ -14,14 +14,14 @@ use super::switch::Mode;
 use super::x509::{display_name, named_members, names_administrator, parse};
 use crate::types::MemberId;
 
-/// Encrypted bytes that wait for the socket, at most.
+/// The maximum number of encrypted bytes that wait for the socket.
 const MOST_UNSENT: usize = 256 * 1024;
 
 /// The TLS layer of one connection. The caller owns the socket.
 #[derive(Debug)]
 pub(crate) struct Session {
     connection: Box<Connection>,
-    /// The members that the peer's certificate names, once somebody has asked.
+    /// The members that the peer's certificate names, cached on first use.
     named: OnceCell<Vec<MemberId>>,
 }
 
@@ -30,7 +30,7 @@ impl Session {
     pub(crate) fn client(tls: &Tls, server: SocketAddrV4) -> io::Result<Option<Session>> {
         tls.resume_watching();
         let Mode::Tls { client, .. } = &*tls.mode() else { return plain_or_refused(tls) };
-        // An address as the name: no name is sent, and none is checked [TLS-14].
+        // Use the IP address as the server name: no name is sent, and none is checked [TLS-14].
         let name = ServerName::from(crate::address::real_ip(*server.ip()));
         let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into())))
@@ -58,7 +58,7 @@ impl Session {
         self.is_ready() && self.named.get_or_init(named).contains(&member)
     }
 
-    /// Whether the certificate of the peer is named for administration.
+    /// Whether the certificate of the peer has the alternative name `URI:rsl:admin`.
     pub(crate) fn names_administrator(&self) -> bool {
         let certificate = self.connection.peer_certificates().and_then(<[_]>::first);
         self.is_ready() && certificate.and_then(parse).is_some_and(|parsed| names_administrator(&parsed))
@@ -131,7 +131,7 @@ impl Session {
             return Err(io::Error::new(ErrorKind::UnexpectedEof, "closed during the TLS handshake"));
         }
         if let Err(error) = self.connection.process_new_packets() {
-            // Tells the peer why, if its socket takes it.
+            // Send the peer the TLS alert with the reason, if the socket accepts the bytes.
             let _ = self.flush(socket);
             return Err(io::Error::new(ErrorKind::InvalidData, describe(&error)));
         }
@@ -174,7 +174,7 @@ fn plain_or_refused(tls: &Tls) -> io::Result<Option<Session>> {
     Ok(None)
 }
 
-/// The text of an error without the words of rustls around it.
+/// The text of an error without the prefix that rustls adds.
 fn describe(error: &rustls::Error) -> String {
     match error {
         rustls::Error::General(text) => text.clone(),

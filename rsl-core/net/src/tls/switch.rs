@@ -18,11 +18,11 @@ use super::files::CertificateSource;
 use super::policy::{Policy, Rules, SubjectRule};
 use super::{Thumbprint, ThumbprintError};
 
-/// How often the source is read and the own certificate is chosen.
+/// How often the source is read and this process's certificate is chosen.
 const REFRESH: Duration = Duration::from_secs(5);
 const WATCHER: &str = "rsl-certificates";
 
-/// Why TLS settings are refused. Those before them stay in force [TLS-7].
+/// Why TLS settings are refused. The previous settings stay in force [TLS-7].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -57,10 +57,10 @@ pub enum TlsError {
     Unusable(#[from] rustls::Error),
 }
 
-/// All rules about peers at once, as the settings by name give them.
+/// All rules for accepting peers, in the form that the named settings supply.
 #[derive(Clone, Copy, Debug)]
 pub struct Accepted<'a> {
-    /// The certificates that are accepted as they are. The first one that is here with its key is shown.
+    /// The thumbprints of the accepted certificates. This process presents the first of them for which it has the private key.
     pub thumbprints: &'a [String],
     /// The subjects that are accepted from the `issuers`.
     pub subjects: &'a [String],
@@ -68,23 +68,23 @@ pub struct Accepted<'a> {
     pub issuers: &'a [String],
     /// As in [`Tls::set_thumbprints`].
     pub validate_chain: bool,
-    /// As there.
+    /// As in [`Tls::set_thumbprints`].
     pub check_revocation: bool,
 }
 
 /// What a new connection uses.
 #[derive(Clone, Debug)]
 pub(crate) enum Mode {
-    /// TLS was never asked for, or was given up.
+    /// TLS was never requested, or was turned off.
     Plain,
-    /// TLS was asked for and cannot be had: no connection at all [DEC-7].
+    /// TLS was requested but cannot be set up, so all connections are refused [DEC-7].
     Refused,
     Tls {
         client: Arc<ClientConfig>,
         server: Arc<ServerConfig>,
-        /// `None`: the configurations are the caller's own, and decide about peers.
+        /// `None` if the caller supplied the rustls configurations. They then decide which peers are accepted.
         policy: Option<Arc<Policy>>,
-        /// When the own certificate expires. `None`: it is the caller's.
+        /// When this process's certificate expires. `None` if the caller supplied the rustls configurations.
         expires: Option<SystemTime>,
     },
 }
@@ -109,7 +109,7 @@ struct Switch {
 #[derive(Debug, Default)]
 struct Settings {
     rules: Rules,
-    /// `None`: the one of the environment.
+    /// `None` means that the source is taken from the environment.
     source: Option<CertificateSource>,
     /// `None` without TLS.
     active: Option<Active>,
@@ -137,8 +137,8 @@ impl Tls {
         PROCESS.clone()
     }
 
-    /// Connections with configurations of your own. They decide which certificate is shown and which peers are accepted. The
-    /// client gets the address of the server as its name.
+    /// Connections with configurations of your own. They decide which certificate is shown and which peers are accepted. The client gets
+    /// the address of the server as the server name.
     #[must_use]
     pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
         Tls::with(Mode::Tls { client, server, policy: None, expires: None })
@@ -164,7 +164,8 @@ impl Tls {
         matches!(*self.mode(), Mode::Tls { .. })
     }
 
-    /// When the certificate that this process shows expires. `None` without TLS, and with configurations of the caller's own.
+    /// The expiry time of the certificate that this process presents. `None` without TLS, or if the caller supplied the rustls
+    /// configurations.
     #[must_use]
     pub fn certificate_expires(&self) -> Option<SystemTime> {
         match &*self.mode() {
@@ -173,7 +174,7 @@ impl Tls {
         }
     }
 
-    /// What new connections use, for connections of the caller's own. `None` without TLS.
+    /// The rustls configurations that new connections use. The caller can use them for its own connections. `None` without TLS.
     #[must_use]
     pub fn configurations(&self) -> Option<(Arc<ClientConfig>, Arc<ServerConfig>)> {
         match &*self.mode() {
@@ -182,9 +183,9 @@ impl Tls {
         }
     }
 
-    /// Sets whether a certificate must name the member that uses it: the alternative name `URI:rsl:member:ID`, once for each
-    /// member of the machine. Then a stolen certificate speaks for no other member. Default false, because the certificates
-    /// of legacy members have no such names.
+    /// Sets whether a certificate must name the member that uses it: the alternative name `URI:rsl:member:ID`, once for each member of the
+    /// machine. Then a stolen certificate cannot be used to impersonate another member. Default false, because the certificates of legacy
+    /// members have no such names.
     pub fn set_member_names(&self, yes: bool) {
         self.0.checks_members.store(yes, Ordering::Relaxed);
     }
@@ -194,8 +195,8 @@ impl Tls {
         self.0.checks_members.load(Ordering::Relaxed)
     }
 
-    /// Sets whether changed settings also end the open connections whose peer they would refuse [TLS-24]. By default those
-    /// stay, as in the legacy library.
+    /// Sets whether changed settings also end the open connections whose peer they would refuse [TLS-24]. By default such connections stay
+    /// open, as in the legacy library.
     pub fn set_end_refused(&self, yes: bool) {
         self.0.ends_refused.store(yes, Ordering::Relaxed);
     }
@@ -204,7 +205,7 @@ impl Tls {
         self.0.ends_refused.load(Ordering::Relaxed)
     }
 
-    /// Whether TLS was asked for and cannot be had, so that there are no connections at all [DEC-7].
+    /// Whether TLS was requested but cannot be set up, so that there are no connections at all [DEC-7].
     #[must_use]
     pub fn is_refusing(&self) -> bool {
         matches!(*self.mode(), Mode::Refused)
@@ -229,8 +230,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Accepts peers whose certificate has one of two thumbprints, and shows the first of these certificates that is here
-    /// with its key [TLS-7] [TLS-11]. `None` twice turns TLS off, unless subjects are set [TLS-4].
+    /// Accepts peers whose certificate has one of two thumbprints, and presents the first of these certificates for which this process has
+    /// the key [TLS-7] [TLS-11]. Passing `None` for both turns TLS off, unless subjects are set [TLS-4].
     ///
     /// `validate_chain`: the certificate must also lead to a trusted root and be valid now. `check_revocation`: it must
     /// not be on a revocation list.
@@ -255,7 +256,7 @@ impl Tls {
                 ..rules.clone()
             })
         });
-        // A wrong character explains a missing certificate.
+        // If a thumbprint is malformed, report that instead, because it explains why no certificate was found.
         let malformed = [a, b].into_iter().flatten().find_map(Thumbprint::flaw);
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
@@ -264,12 +265,12 @@ impl Tls {
     /// counts only together with its list of thumbprints, which semicolons separate. `consider_thumbprints`: a
     /// thumbprint of [`set_thumbprints`](Self::set_thumbprints) alone is enough, too.
     ///
-    /// Beside thumbprints that count, a malformed entry of a list is logged and left out, as the legacy library goes by the
-    /// thumbprints then [HARD-708].
+    /// If peers are also accepted by thumbprint, a malformed entry in a list of issuers is only logged and skipped, because the legacy
+    /// library relies on the thumbprints in that case [HARD-708].
     ///
     /// # Errors
-    /// As with [`set_thumbprints`](Self::set_thumbprints). If TLS was not on and only the own certificate is missing, the subjects
-    /// are kept: thumbprints that are set next can name it [HARD-701].
+    /// As with [`set_thumbprints`](Self::set_thumbprints). If TLS was not on and only this process's certificate is missing, the subjects
+    /// are kept: thumbprints that are set next can name that certificate [HARD-701].
     pub fn set_subjects(
         &self,
         a: Option<(&str, &str)>,
@@ -312,7 +313,8 @@ impl Tls {
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
-    /// Applies a change, or leaves everything as it is. `turns_off`: it also ends a refusal.
+    /// Applies a change, or leaves everything as it is. With `turns_off`, the change also ends the mode in which all connections are
+    /// refused.
     fn change(
         &self,
         turns_off: bool,
@@ -359,7 +361,7 @@ impl Tls {
         Ok(())
     }
 
-    /// Follows changes of the source, and the clock [TLS-37].
+    /// Updates the certificates if their source has changed, or their validity has begun or ended [TLS-37].
     pub(super) fn refresh(&self, now: UnixTime) {
         let mut settings = self.0.settings.lock();
         let Some(active) = &mut settings.active else { return };
@@ -391,7 +393,7 @@ impl Tls {
     /// Ends the thread that watches the certificates, and waits for it: for a process that unloads this library. The settings stay.
     /// The next connection or change of the settings starts the thread again.
     pub fn stop_watching(&self) {
-        // On the thread itself, the call comes from a log callback, and the settings are locked.
+        // On the watcher thread itself, the call comes from a log callback, and the settings are locked.
         if thread::current().name() == Some(WATCHER) {
             return;
         }
@@ -413,7 +415,7 @@ impl Tls {
     }
 }
 
-/// `has_thumbprints`: peers can be accepted without this rule.
+/// Parses a subject and its list of issuers. `has_thumbprints` says that peers can be accepted without this rule.
 fn subject_rule(subject: &str, list: &str, has_thumbprints: bool) -> Result<SubjectRule, ThumbprintError> {
     let mut issuers = Vec::new();
     for entry in list.split(';') {

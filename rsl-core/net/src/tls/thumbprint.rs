@@ -14,11 +14,11 @@ pub enum Thumbprint {
     Sha256([u8; 32]),
 }
 
-/// Why a text is no thumbprint.
+/// Why a text is not a valid thumbprint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ThumbprintError {
-    /// A character is no hexadecimal digit [HARD-705].
+    /// A character is not a hexadecimal digit [HARD-705].
     #[error(
         "thumbprint {text:?} has {what} at position {position}; only the digits 0 to 9 and a to f are allowed"
     )]
@@ -27,7 +27,7 @@ pub enum ThumbprintError {
         text: String,
         /// The character in words.
         what: String,
-        /// Counted from 1.
+        /// The position of the character, counted from 1.
         position: usize,
     },
     /// The number of digits fits no hash.
@@ -53,7 +53,7 @@ impl Thumbprint {
         Thumbprint::Sha256(hash(&digest::SHA256, certificate))
     }
 
-    /// Whether it names this certificate.
+    /// Whether this thumbprint matches the certificate.
     #[must_use]
     pub fn names(&self, certificate: &[u8]) -> bool {
         *self
@@ -66,16 +66,17 @@ impl Thumbprint {
     /// Reads a list with semicolons between the thumbprints [TLS-6].
     ///
     /// # Errors
-    /// When an element is no thumbprint. An empty list is none either [HARD-715].
+    /// When an element is not a valid thumbprint, or the list is empty [HARD-715].
     pub fn list(text: &str) -> Result<Vec<Thumbprint>, ThumbprintError> {
         text.split(';').map(str::parse).collect()
     }
 
-    /// Reads what a service gives a setter. The legacy library takes every text of 40 or 41 bytes: it drops the 41st, such as a
-    /// line end, and reads other characters than digits as 0. So a placeholder names no certificate and does no harm [HARD-705].
+    /// Parses a thumbprint that a service passes to a setter. The legacy library takes every text of 40 or 41 bytes: it drops the 41st,
+    /// such as a line end, and reads characters other than hexadecimal digits as 0. So a placeholder names no certificate and does no harm
+    /// [HARD-705].
     ///
     /// # Errors
-    /// When a text of another length is no thumbprint.
+    /// When the text is not 40 or 41 bytes long, and is not a valid thumbprint.
     #[doc(hidden)]
     pub fn from_setting(text: &str) -> Result<Thumbprint, ThumbprintError> {
         if !is_for_legacy(text) {

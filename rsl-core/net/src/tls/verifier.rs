@@ -1,4 +1,4 @@
-//! Puts the own certificate and the policy for peers into rustls.
+//! Configures rustls with this process's certificate and the policy for peers.
 
 use std::sync::Arc;
 
@@ -45,14 +45,14 @@ impl Verifier {
     }
 }
 
-/// The key alone. With the whole certificate, rustls would refuse version 1 and unknown critical extensions, also where a
+/// Extracts only the public key. With the whole certificate, rustls would refuse version 1 and unknown critical extensions, even where a
 /// thumbprint is all that counts [TLS-20].
 fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
     let parsed = parse(certificate).ok_or(CertificateError::BadEncoding)?;
     Ok(parsed.public_key().raw.to_vec().into())
 }
 
-/// The part that rustls asks of both roles alike: the owner of a certificate proves that it has the key [TLS-16].
+/// The signature checks that rustls requires of both clients and servers: the owner of a certificate proves that it has the key [TLS-16].
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -106,7 +106,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
-    /// None: a legacy client could find no certificate that fits them.
+    /// Sends no hints about accepted roots, because a legacy client might have no certificate that matches them.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -123,8 +123,8 @@ impl ClientCertVerifier for Verifier {
     signatures!();
 }
 
-/// The algorithms of ring. Unlike those of aws-lc, which rustls recommends, it builds for every platform of this library
-/// with a C compiler alone. It has no post-quantum key exchange; legacy peers have none either.
+/// The algorithms of ring. Unlike aws-lc, which rustls recommends, ring builds for every platform of this library with a C compiler alone.
+/// It has no post-quantum key exchange; legacy peers have none either.
 #[expect(deprecated, reason = "deprecated for its lack of post-quantum algorithms alone")]
 fn provider() -> CryptoProvider {
     ring::default_provider()

@@ -1,4 +1,4 @@
-//! Certificates and keys in the stores of Windows, and its chain engine. Keys stay there: also those that cannot be exported sign
+//! Certificates and keys in the stores of Windows, and its chain engine. Keys stay in the store, so even non-exportable keys can sign
 //! handshakes.
 
 use std::io;
@@ -18,8 +18,8 @@ use super::files::Certificates;
 use super::policy::PeerRole;
 use crate::types::{Instant, LogLimit};
 
-/// The longest wait for a download, during which the thread of the handshake does nothing else. Windows completes the download
-/// afterwards and keeps the result. The lists of the own issuer are there already, from the choice of the own certificate.
+/// The longest wait for a download, during which the thread of the handshake does nothing else. Windows completes the download afterwards
+/// and keeps the result. The revocation lists of this process's issuer were already fetched when its certificate was chosen.
 const DOWNLOAD: Duration = Duration::from_secs(2);
 
 /// The certificates of a store.
@@ -46,7 +46,7 @@ impl Store {
     /// The certificates whose keys can be used, and all others as possible issuers: the engine does not search every store.
     pub(super) fn decode(&self) -> Certificates {
         let own = |context: &CertContext| {
-            // Without a question to a user, whom a service does not have.
+            // Acquire the key without a prompt, because a service has no interactive user.
             let key = context.acquire_key(true).and_then(CngSigningKey::new).ok()?;
             let issuers = context.as_chain_der().unwrap_or_default().into_iter().skip(1);
             let chain = std::iter::once(context.as_der().to_vec()).chain(issuers).map(CertificateDer::from);
@@ -94,7 +94,7 @@ impl SystemTrust {
         self.engine.chain(certificate, others, purpose, now, check_revocation, DOWNLOAD)
     }
 
-    /// The certificate that has signed this one.
+    /// The certificate that has signed `certificate`.
     pub(super) fn issuer(
         &self,
         certificate: &CertificateDer<'_>,

@@ -10,7 +10,7 @@ use x509_parser::public_key::PublicKey;
 
 use crate::types::MemberId;
 
-/// How an alternative name of a certificate names a member.
+/// The prefix of an alternative name that identifies a member.
 const MEMBER: &str = "rsl:member:";
 
 pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
@@ -45,7 +45,7 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
             let (units, []) = bytes.as_chunks() else { return None };
             units.iter().map(|unit| char::from_u32(u32::from_be_bytes(*unit))).collect()
         }
-        // Programs write UTF-8 or Latin-1 there, and not T.61.
+        // Programs write UTF-8 or Latin-1 in these string types, and not T.61.
         Tag::T61String | Tag::VisibleString => Some(
             String::from_utf8(bytes.to_vec())
                 .unwrap_or_else(|_| bytes.iter().copied().map(char::from).collect()),
@@ -90,7 +90,7 @@ pub(super) fn names_administrator(certificate: &X509Certificate<'_>) -> bool {
     alternative_names(certificate).contains(&GeneralName::URI("rsl:admin"))
 }
 
-/// The last second of a certificate, since 1970.
+/// The last second in which a certificate is valid, counted from 1970.
 pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
     u64::try_from(parse(certificate)?.validity().not_after.timestamp()).ok()
 }
@@ -105,9 +105,10 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     Name::new(certificate.subject()) == Name::new(certificate.issuer())
 }
 
-/// Whether it is a root. An authority that changes its key signs the new one with the old one, under the same name.
+/// Whether the certificate is a root. Equal subject and issuer are not enough: an authority that changes its key signs the new key with the
+/// old key, under the same name.
 pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
-    // With these, ring cannot tell a wrong signature from a length of salt or key that it does not support.
+    // With RSA-PSS or an unusual RSA key size, ring cannot tell a wrong signature from a length of salt or key that it does not support.
     let is_unusual = certificate.signature_algorithm.algorithm == OID_PKCS1_RSASSAPSS
         || matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if !(2048..=8192).contains(&key.key_size()));
     is_self_issued(certificate)
@@ -118,7 +119,7 @@ pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
         }
 }
 
-/// Whether the key identifiers say that a key other than its own has signed it.
+/// Whether the key identifiers show that the certificate was signed with a key other than its own.
 fn names_another_key(certificate: &X509Certificate<'_>) -> bool {
     let (mut own, mut signer) = (None, None);
     for extension in certificate.extensions() {

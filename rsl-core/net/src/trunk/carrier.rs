@@ -19,7 +19,7 @@ use crate::threads::event_loop::{Client, Place, Turn};
 const READ_BUFFER: usize = 4 * MOST_BYTES;
 /// The number of reads before the other clients of the event loop get their turn.
 const READS: usize = 16;
-/// A longer buffer is released after its write.
+/// The largest buffer capacity that is kept after a write.
 const KEPT_BUFFER: usize = 1024 * 1024;
 
 /// Moves frames between a socket and the table.
@@ -51,7 +51,7 @@ impl Carrier {
         let mut input = received.to_vec();
         input.resize(received.len() + READ_BUFFER, 0);
         let (filled, output) = (received.len(), Vec::new());
-        // The event loop drops an event that comes before it knows this client, so the first turn tries both.
+        // The event loop drops an event that comes before it knows this client, so the carrier begins by trying both to read and to write.
         let (readable, writable) = (true, true);
         let _not_inherited = crate::descriptors::NotInherited::new(&socket);
         Carrier {

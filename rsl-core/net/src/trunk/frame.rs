@@ -6,11 +6,11 @@ use bytes::{Buf, BufMut};
 
 use crate::wire::LaneAddress;
 
-/// Begins the hello, and the address of a lane. As the length of a packet it is above every limit.
+/// The prefix of the hello and of a lane address. Read as the length of a packet, it exceeds every limit.
 const MAGIC: &[u8; 8] = b"RSLTRUNK";
-/// The size of a frame without its bytes.
+/// The size of a frame without its payload.
 const HEADER: usize = 20;
-/// The most bytes in a frame.
+/// The maximum size of a frame's payload.
 pub(super) const MOST_BYTES: usize = 64 * 1024;
 /// The length field of the frame that closes a lane.
 const CLOSES: u32 = u32::MAX;
@@ -38,7 +38,7 @@ pub(super) fn address(process: u64, lane: u64) -> LaneAddress {
     LaneAddress(address)
 }
 
-/// The process and the lane in an address, unless it is one of another kind.
+/// Decodes the process id and the lane number. `None` if the address belongs to another kind of lane.
 pub(super) fn read_address(address: &LaneAddress) -> Option<(u64, u64)> {
     let mut numbers = address.0.strip_prefix(MAGIC)?;
     Some((numbers.get_u64_le(), numbers.get_u64_le()))
@@ -51,7 +51,7 @@ pub(super) struct Frame<'a> {
     pub(super) lane: u64,
     /// The number of bytes that the sender has read from this lane so far.
     pub(super) read: u64,
-    /// The next bytes of the lane, perhaps none. `None` closes it.
+    /// The next bytes of the lane, perhaps none. `None` closes the lane.
     pub(super) bytes: Option<&'a [u8]>,
 }
 
@@ -67,7 +67,7 @@ impl<'a> Frame<'a> {
     /// Takes the first frame off `input`, if it is complete.
     ///
     /// # Errors
-    /// When it is too long.
+    /// When the frame is too long.
     pub(super) fn take(input: &mut &'a [u8]) -> io::Result<Option<Frame<'a>>> {
         let Some((mut header, rest)) = input.split_at_checked(HEADER) else { return Ok(None) };
         let (lane, read, length) = (header.get_u64_le(), header.get_u64_le(), header.get_u32_le());
@@ -85,7 +85,7 @@ impl<'a> Frame<'a> {
 mod tests {
     use super::*;
 
-    /// Releases of different age share trunks, so the bytes must stay [V7-28].
+    /// Different releases share trunks, so the format must not change [V7-28].
     #[test]
     fn the_format_is_fixed() {
         assert_eq!(hello(0x0102), b"RSLTRUNK\x02\x01\0\0\0\0\0\0");

@@ -1,4 +1,4 @@
-//! One end of a lane on a trunk, as its connection uses it.
+//! One end of a lane on a trunk. The lane carries the packets of one pair of replicas over the shared TCP connection.
 
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -19,9 +19,9 @@ use crate::wire::LaneAddress;
 #[derive(Debug)]
 pub(super) struct TrunkLane {
     trunks: Arc<Trunks>,
-    /// The replica on its event loop.
+    /// The replica's handle on its event loop.
     place: Place,
-    /// A random number: whoever knows it can speak on the lane.
+    /// A random number: whoever knows it can send on the lane.
     number: u64,
     /// The addresses of the connection, if this end offers the lane.
     path: Option<(Ipv4Addr, SocketAddrV4)>,

@@ -1,7 +1,7 @@
 //! Trunks: one TCP connection carries the packets of many replicas between two processes.
 //!
-//! With a hundred sets, the system calls for their packets take a third of the processor time. On a trunk, all packets of a round of
-//! the event loop share one. Each pair of replicas keeps its own connection, and has a [lane](super::lane) on the trunk.
+//! With a hundred sets, the system calls for their packets take a third of the processor time. On a trunk, all packets of a round of the
+//! event loop share one system call. Each pair of replicas keeps its own connection, and has a [lane](super::lane) on the trunk.
 //!
 //! | file | job |
 //! |---|---|
@@ -31,12 +31,12 @@ use self::table::Table;
 use super::lane::Lane;
 use crate::threads::event_loop::Place;
 
-/// A process with fewer replicas offers no lanes: their packets seldom meet, and would only take a detour.
+/// A process with fewer replicas offers no lanes: their packets could seldom share a write, so a trunk would only be a detour.
 pub const FEWEST_REPLICAS: usize = 8;
 
 /// The trunks of a runtime. Two runtimes count as two processes.
 pub struct Trunks {
-    /// Tells this process from others.
+    /// A random id that distinguishes this process from others.
     id: u64,
     table: Mutex<Table>,
     replicas: AtomicUsize,
@@ -49,12 +49,12 @@ impl std::fmt::Debug for Trunks {
 }
 
 impl Trunks {
-    /// No trunk yet. Fails if the system has no random numbers.
+    /// Creates an empty set of trunks. Fails if the system has no random numbers.
     pub fn new() -> io::Result<Arc<Trunks>> {
         Ok(Arc::new(Trunks { id: random()?, table: Mutex::default(), replicas: AtomicUsize::new(0) }))
     }
 
-    /// Trunks that count as another process, which has enough replicas to use them.
+    /// Creates trunks that behave as if they belonged to a separate process with enough replicas to offer lanes.
     pub fn of_busy_process() -> io::Result<Arc<Trunks>> {
         Trunks::new().inspect(|trunks| trunks.replicas.store(FEWEST_REPLICAS, Ordering::Relaxed))
     }
@@ -64,7 +64,7 @@ impl Trunks {
         self.table.lock().counts()
     }
 
-    /// Breaks all trunks, with what is on its way.
+    /// Breaks all trunks, and drops the data in transit.
     pub fn cut(&self) {
         self.table.lock().cut();
     }
@@ -78,7 +78,7 @@ fn random() -> io::Result<u64> {
 #[derive(Debug)]
 pub(super) struct Access {
     trunks: Arc<Trunks>,
-    /// The replica on its event loop.
+    /// The replica's handle on its event loop.
     place: Place,
 }
 
@@ -101,7 +101,7 @@ impl Access {
     /// Takes over an unregistered connection to the replica, whose first bytes are `received`.
     ///
     /// # Errors
-    /// Unless it names a lane that waits for a trunk. Only the member that has offered the lane knows its number.
+    /// When `received` does not name a lane that waits for a trunk. Only the member that has offered the lane knows its number.
     pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddrV4, received: &[u8]) -> io::Result<()> {
         let (lane, rest) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
         let mut table = self.trunks.table.lock();

@@ -1,6 +1,6 @@
 //! All lanes and trunks of a process: their buffers and the flow control. It touches no socket.
 //!
-//! A trunk is always read, whatever its lanes do, so that a replica that is paused holds up no other. Each lane has a window
+//! A trunk is always read, whatever its lanes do, so that a replica that is paused holds up no other. Each lane has a flow-control window
 //! instead.
 
 use std::collections::{HashMap, VecDeque};
@@ -12,14 +12,14 @@ use mio::Token;
 use super::frame::{Frame, MOST_BYTES};
 use crate::threads::event_loop::Place;
 
-/// The most bytes of a lane that the other end has not read. It is about what the buffers of a socket grow to [V7-28].
+/// The maximum number of bytes on a lane that the other end has not read yet. It is about what the buffers of a socket grow to [V7-28].
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
-/// A lane adds at most so many bytes to one write of its trunk, because the packets of all others follow them.
+/// A lane adds at most this many bytes to one write of its trunk, because the packets of all other lanes wait behind these bytes.
 pub(super) const SHARE: usize = 256 * 1024;
-/// A longer buffer of a lane is released when it is empty.
+/// The largest capacity that the empty buffer of a lane keeps.
 const KEPT_BUFFER: usize = 16 * 1024;
 
-/// Why a lane on a trunk cannot be used. This is no news for the operator: the trunk reports its own end, once.
+/// Why a lane on a trunk cannot be used. The operator is not warned of this: the trunk reports its own end, once.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLane {
     #[error("the lane or its trunk has ended")]
@@ -41,8 +41,8 @@ impl From<NoLane> for io::Error {
     }
 }
 
-/// Where a trunk leads. Lanes share it only if their connections have the same addresses, so that no set depends on a network
-/// that it does not use otherwise.
+/// Where a trunk leads. Lanes share a trunk only if their connections have the same addresses, so that no set depends on a network that it
+/// does not use otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {
     process: u64,
@@ -70,9 +70,9 @@ pub(super) struct Table {
 
 #[derive(Debug)]
 struct Trunk {
-    /// Its carrier.
+    /// The event-loop handle of the `Carrier` that owns the trunk's socket.
     place: Place,
-    /// `None` if the other process has connected.
+    /// `None` if the other process opened the trunk.
     route: Option<Route>,
     /// The frames for its next write.
     out: Vec<u8>,
@@ -86,7 +86,7 @@ struct Trunk {
 /// One end of a lane.
 #[derive(Debug, Default)]
 struct End {
-    /// Who is told when reading or writing is worth another try.
+    /// The event-loop client to notify when it should retry reading or writing.
     owner: Option<(Place, Token)>,
     /// The other end.
     peer: u64,
@@ -101,7 +101,7 @@ struct End {
     /// The bytes that were written here, and how many of them the other end has read.
     written: u64,
     confirmed: u64,
-    /// A round of the trunk, and the bytes that this lane has added in it.
+    /// The trunk's `round` at this lane's last write, and the number of bytes that the lane added in that round.
     share: (u64, usize),
 }
 
@@ -171,7 +171,7 @@ impl Table {
         }
     }
 
-    /// Removes an end, and tells the other one.
+    /// Removes one end of a lane, and notifies the other end.
     pub(super) fn remove_end(&mut self, lane: u64) {
         if let Some(mut end) = self.ends.remove(&lane)
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
@@ -218,7 +218,7 @@ impl Table {
         }
         let count = end.inbox.read(buffer)?;
         end.read += count as u64;
-        // Usually the next answer reports it.
+        // Usually the next answer reports how much was read. Send an empty frame only if a quarter of the window is unreported.
         if end.read - end.reported >= WINDOW / 4
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
@@ -256,7 +256,7 @@ impl Table {
     /// Passes the complete frames of `input` to their lanes, and returns their size.
     ///
     /// # Errors
-    /// When the bytes are no frames.
+    /// When the bytes are not valid frames.
     pub(super) fn receive(&mut self, id: TrunkId, input: &[u8]) -> io::Result<usize> {
         let mut rest = input;
         while let Some(frame) = Frame::take(&mut rest)? {

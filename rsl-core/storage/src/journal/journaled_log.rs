@@ -8,11 +8,11 @@ use crate::format::ReadAt;
 
 /// A file whose syncs all fail after the first failure.
 ///
-/// The system reports lost writes to one caller only. The other one would take the log for durable, and give up the journal's
-/// copy of the records [HARD-63].
+/// The system reports lost writes to one caller only. The other caller would assume that the log is durable, and discard the journal's copy
+/// of the records [HARD-63].
 pub(crate) struct JournaledLog {
     file: Arc<dyn DiskFile>,
-    /// Locked during a sync, so that no other one succeeds before the failure is noted.
+    /// Locked during a sync, so that no other sync succeeds before the failure is noted.
     failure: Mutex<Option<String>>,
 }
 

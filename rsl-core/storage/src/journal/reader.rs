@@ -15,29 +15,31 @@ use crate::{Disk, DiskFile, OpenMode};
 pub(super) const SUFFIX: &str = ".journal";
 /// The empty file that exists while the files of a damaged journal are set aside.
 pub(super) const UNFINISHED: &str = "damaged";
-/// The beginning of a block: it says that there is one, and of which journal file.
+/// The length of the head of a block. The head shows that a block is present, and which journal file it belongs to.
 pub(super) const HEAD: usize = 16;
-/// Tools and restarting replicas read a journal in use. A change of files meanwhile looks like damage, but not every time.
+/// How often a journal is read before it counts as damaged. Tools and restarting replicas read a journal that is in use, and a concurrent
+/// switch of files can look like damage.
 const ATTEMPTS: usize = 3;
 
 /// Everything in a journal.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// The files of each process, from the oldest on. The unused files come first, like those of a process without runs.
+    /// The files of each process, oldest process first. The unused files form the first entry, as if a process without records had written
+    /// them.
     pub(super) processes: Vec<Process>,
     /// The number of the newest file; 0 without one.
     pub(super) newest: u64,
     /// Whether damaged files were set aside at some time.
     pub(super) was_damaged: bool,
-    /// The entries of the runs that have not ended in order, as they were written.
+    /// The entries of each run that did not end cleanly, in the order of writing. A run lasts from a replica's start to its stop.
     pub(super) runs: BTreeMap<JournalKey, Vec<JournalEntry>>,
 }
 
-/// The files that one process has written. They vouch for each other, so they stay or go together.
+/// The files that one process has written. They refer to each other, so they are kept or deleted together.
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) files: Vec<PathBuf>,
-    /// The runs with records in them, and those that they say have ended.
+    /// The replica runs that have records in these files, and the runs that these files mark as ended.
     pub(super) runs: BTreeSet<JournalKey>,
     pub(super) ended: BTreeSet<JournalKey>,
 }
@@ -108,14 +110,14 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Whether the run of the mark began in this journal, and before it was read.
+    /// Whether the replica that wrote `mark` began to use this very journal before these contents were read.
     pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
         // A journal without an id has no block before its first record, so nothing can be concluded from an empty one.
         if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
     }
 
-    /// The entries of a run.
+    /// The entries that one replica wrote between its start and its stop.
     pub(super) fn of(&self, key: JournalKey) -> Vec<JournalEntry> {
         self.runs.get(&key).cloned().unwrap_or_default()
     }
@@ -137,7 +139,7 @@ struct UsedFile {
 }
 
 impl UsedFile {
-    /// Reads the journal file `number`. It may end in blocks of the file that it was before.
+    /// Reads the journal file `number`. A reused file may end in stale blocks from its earlier use.
     fn read(file: &dyn DiskFile, path: PathBuf, number: u64) -> io::Result<UsedFile> {
         let mut read = UsedFile { path, size: file.size()?, end: 0, notes: Vec::new(), entries: Vec::new() };
         let is_own = |of| of == number;
@@ -150,7 +152,8 @@ impl UsedFile {
                 }
             }
         }
-        // The last write may be incomplete. A block after it says that it was complete once, or is by now.
+        // The last write may be incomplete. But if another block follows, the write was completed, perhaps just now: read it again before
+        // reporting damage.
         if has_block_after(file, read.end, is_own)? && block_at(file, read.end, is_own)?.is_none() {
             return Err(damaged(&read.path, read.end));
         }
@@ -186,7 +189,7 @@ fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
 
 /// A complete block.
 struct Block {
-    /// Of its file.
+    /// The number of the journal file that the block belongs to.
     number: u64,
     length: u64,
     entries: Vec<JournalEntry>,

@@ -1,4 +1,4 @@
-//! Leads from a data directory to its journal, and repeats the writes that its logs lack.
+//! Finds the journal of a data directory, and repeats the writes that are missing from the directory's logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,7 +19,7 @@ use crate::types::{Ballot, Decree};
 /// The maximum size of `journal.dat`.
 const MAX_MARK: usize = 64 * 1024;
 
-/// The files that earlier processes have left in a journal, and their records of runs that have not ended in order.
+/// The files that earlier processes have left in a journal, and the records in them of replicas that did not stop cleanly.
 #[derive(Debug)]
 pub struct EarlierRuns {
     directory: PathBuf,
@@ -28,27 +28,28 @@ pub struct EarlierRuns {
 }
 
 impl EarlierRuns {
-    /// Deletes the files at once that no run needs.
+    /// Immediately deletes the files that no replica needs for its recovery.
     pub(super) fn new(disk: &dyn Disk, directory: &Path, contents: Contents) -> io::Result<EarlierRuns> {
         let mut earlier = EarlierRuns { directory: directory.to_owned(), contents, recovered: Vec::new() };
         earlier.delete_unneeded(disk)?;
         Ok(earlier)
     }
 
-    /// The directory of this run has all its records.
+    /// Notes that all records with this key are now in the logs of their data directory.
     fn recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
         self.contents.runs.remove(&key);
         self.recovered.push(key);
         self.delete_unneeded(disk)
     }
 
-    /// The runs whose directories have all their records, since the last call. [`leave`](super::Journal::leave) must follow for each: the
-    /// present files may contain records of them, too.
+    /// Returns the keys of the replica runs that were recovered since the last call. Call [`leave`](super::Journal::leave) for each key,
+    /// because the current journal files may also contain records with that key.
     pub fn take_recovered(&mut self) -> Vec<JournalKey> {
         std::mem::take(&mut self.recovered)
     }
 
-    /// Deletes the files of each process that no open run needs. A run may stay open for ever, if its directory was replaced.
+    /// Deletes the files of each earlier process, unless they hold records that a replica has yet to recover. Such records may stay for
+    /// ever, if the replica's directory was replaced.
     fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let Contents { processes, runs, .. } = &mut self.contents;
         let is_needed = |process: &Process| process.runs.iter().any(|key| runs.contains_key(key));
@@ -64,7 +65,8 @@ impl EarlierRuns {
                 process.files.pop();
                 disk.sync_dir(&self.directory)?;
             }
-            // The files that stay would open these runs again.
+            // The deleted files marked these runs as ended. The mark must be written again, because the remaining files hold records of the
+            // same runs.
             self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
         }
         Ok(())
@@ -119,8 +121,8 @@ pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option
     }
 }
 
-/// Whether the journal of a directory, or its `journal.dat`, is damaged. A journal that shows no trace of the one that the directory
-/// names is not: its disk may not be mounted.
+/// Whether the journal of a directory, or its `journal.dat`, is damaged. If there is no trace of the journal that the directory names, that
+/// does not count as damage: its disk may not be mounted.
 pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     let lacks_files = || {
         let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
@@ -135,7 +137,7 @@ pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> 
     }
 }
 
-/// The entries of the last run of a directory, by log.
+/// The journal entries that a replica wrote since its last start, grouped by log.
 type Entries = BTreeMap<Decree, Vec<JournalEntry>>;
 
 /// Reads what the journal contains for `directory`. `None` if it needs no journal.
@@ -183,8 +185,7 @@ fn open_log(
     }
 }
 
-/// The number of writes that the journal contains and the logs of `directory` do not. The next start of the replica repeats
-/// them.
+/// The number of writes that the journal contains and the logs of `directory` do not. The replica repeats them at its next start.
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails.
@@ -199,8 +200,8 @@ pub fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize>
     Ok(missing)
 }
 
-/// Writes the records of the last run that only its journal contains to the logs of `directory`. Afterwards the directory
-/// needs no journal. Every start does this; a tool must hold the lock of the directory.
+/// Copies the records that exist only in the journal to the logs of `directory`. Afterwards the directory needs no journal. A replica does
+/// this at every start; a tool must hold the lock of the directory.
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails. The records stay in the journal.
@@ -243,8 +244,8 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     log.rewrite(first.offset).map(|()| rest)
 }
 
-/// These entries may have been acknowledged, and the journal is about to forget them. So the directory has lost something, whatever
-/// becomes of its logs and its progress file [HARD-398].
+/// Marks the directory as having lost data, whatever happens later to its logs and its progress file. The skipped entries may have been
+/// acknowledged, and the journal is about to drop them [HARD-398].
 fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
     if skipped.is_empty() {
         return Ok(());
@@ -264,7 +265,7 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     disk.sync_dir(directory)?;
     let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(progress.configuration)) };
     let promise = match read_promise(disk, directory) {
-        // A start refuses a damaged promise file, or takes it for this very mark.
+        // With a damaged promise file, the replica either refuses to start or assumes the same loss that would be recorded here.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
         known => known?.merge(lost),
     };
@@ -284,7 +285,7 @@ fn is_in_log(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
     Ok(entry.bytes == present[..count])
 }
 
-/// Whether the log contains a complete record in the place of one of the entry, but another one.
+/// Whether the log holds a different complete record at the offset of one of the entry's records.
 fn has_other_record(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
     let mut expected = LogScanner::new(&entry.bytes[..])?;
     let mut present = LogScanner::within(log, entry.offset, log.size()?);

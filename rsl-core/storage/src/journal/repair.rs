@@ -17,8 +17,8 @@ use crate::format::{JOURNAL_FILE, PROGRESS_FILE, Promise};
 use crate::history::History;
 use crate::types::MemberSet;
 
-/// Sets all files of a journal aside if one is damaged. Returns the damage. Then open the journal
-/// [with another id](super::Journal::open_with_id) than it had, by which its directories notice the loss.
+/// Sets all files of a journal aside if one is damaged. Returns the damage. Then open the journal [with another
+/// id](super::Journal::open_with_id) than before, so that the data directories that used it notice the loss.
 ///
 /// # Errors
 /// When another process uses the journal, or the disk fails.
@@ -33,7 +33,7 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
         Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(error) => return Err(error.into()),
     };
-    // Some of the files alone could pass for a sound journal.
+    // Mark the repair as unfinished first. After an interruption, the remaining files could look like an intact journal.
     match disk.open(&journal.join(UNFINISHED), OpenMode::Create) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
         Ok(_) | Err(_) => disk.sync_dir(journal)?,
@@ -50,9 +50,9 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     Ok(Some(damage))
 }
 
-/// Lets a data directory start without its journal if that, or `journal.dat`, is damaged: marks the directory as one that may have
-/// lost anything, then sets `journal.dat` aside. Returns whether it did. It does not for a journal that is absent, or for a sole
-/// member, which has nobody to learn from. `given` are the members that the start names.
+/// Lets a data directory start without its journal if the journal, or `journal.dat`, is damaged: marks the directory as one that may have
+/// lost anything, then sets `journal.dat` aside. Returns whether it did. It does nothing for a journal that is absent, or for a sole
+/// member, which has nobody to learn from. `given` are the members that the caller supplies at startup.
 ///
 /// # Errors
 /// When another replica uses the directory, or the disk fails.
@@ -66,7 +66,7 @@ pub fn give_up_damaged_journal(
     if !is_damaged(&**disk, path).map_err(failed)? {
         return Ok(false);
     }
-    // Logs that lack writes may not be readable. The start repairs them, or refuses a sole member.
+    // Logs that lack writes may not be readable. The replica repairs them at startup, or refuses to start if it is the only member.
     let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
     let members =
         found.as_ref().and_then(|found| Some(&*found.members).filter(|set| !set.nodes.is_empty()).or(given));
@@ -75,12 +75,12 @@ pub fn give_up_damaged_journal(
     }
     // An earlier repair may have noted which vote completes the log. That is no longer known.
     let mut progress = directory.progress().map_err(failed)?.without_newest();
-    // The journal may have held the first votes of the set, and then nothing else shows that it has begun [HARD-395].
+    // The journal may have held the first votes of the set, and then nothing else shows that the set has a history [HARD-395].
     let number = found.map_or(0, |found| found.number);
     progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;
     match directory.keep_return_mark(Some(Promise::all_lost(number))) {
-        // The start takes a damaged promise file for this very mark.
+        // A starting replica treats a damaged promise file like the mark that would be written here.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
         marked => marked.map_err(failed)?,
     }

@@ -16,7 +16,7 @@ use crate::{DirLock, Disk, DiskFile, LockError, OpenMode};
 /// The usual size of a journal file.
 pub const JOURNAL_SIZE: u64 = 32 * 1024 * 1024;
 
-/// The logs that a journal file contains records of.
+/// The logs that have records in a journal file.
 pub type JournaledLogs = BTreeMap<(JournalKey, Decree), Arc<dyn DiskFile>>;
 
 /// Writes a journal. One thread owns it.
@@ -32,7 +32,7 @@ pub struct Journal {
     next_name: u64,
     /// A failed switch may have left its number in a file, so no number is tried twice.
     next_number: u64,
-    /// A commit has failed. Its block may be missing, so no other one may follow.
+    /// A commit has failed. Its block may be missing, so no other block may follow.
     has_failed: bool,
     _lock: Box<dyn DirLock>,
 }
@@ -74,7 +74,7 @@ impl std::fmt::Debug for SpareJournal {
 }
 
 impl FullJournal {
-    /// Syncs all logs that the file contains records of.
+    /// Syncs all logs that have records in this file.
     ///
     /// # Errors
     /// When the disk fails, with the run of the replica whose log it is. The file must then stay as it is.
@@ -99,8 +99,8 @@ impl Journal {
         Journal::open_with_id(disk, directory, size, 1)
     }
 
-    /// Like [`open`](Self::open). A new journal gets `id`. With a random one, a data directory notices that its journal was
-    /// deleted and created again.
+    /// Like [`open`](Self::open). A new journal gets `id`. With a random id, a data directory notices that its journal was deleted and
+    /// created again.
     ///
     /// # Errors
     /// Like [`open`](Self::open).
@@ -129,7 +129,7 @@ impl Journal {
         let number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 } + 1;
         let file = create(&*disk, directory, name, size)?;
         let end = write_notes(&*file, number, 0, &[FileNote::Size(file.size()?)])?;
-        // Only now: some file must always tell the id and the newest number.
+        // Old files are deleted only now, because at any time some file must record the journal's id and the newest file number.
         let earlier = EarlierRuns::new(&*disk, directory, contents)?;
         let journal = Journal {
             file,
@@ -168,7 +168,7 @@ impl Journal {
         self.block.add(key, log, offset, bytes);
     }
 
-    /// Notes that the run needs its records no more: its logs are synced.
+    /// Notes that the records with this key are no longer needed, because the replica's logs are synced.
     pub fn leave(&mut self, key: JournalKey) {
         self.logs.retain(|(of, _), _| *of != key);
         self.block.add(key, Decree(u64::MAX), 0, &[]);
@@ -199,12 +199,12 @@ impl Journal {
         self.number
     }
 
-    /// Lets the current file take as much again.
+    /// Doubles the size limit, so that the current file can take more blocks.
     pub const fn grow(&mut self) {
         self.size += self.size;
     }
 
-    /// Whether the file is full. One that has reached its size can still take a block.
+    /// Whether the file is full. A file that has reached its size can still take a block.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.end >= self.size
@@ -213,7 +213,7 @@ impl Journal {
     /// Continues with another file: a spare one, or a new one.
     ///
     /// # Errors
-    /// When the disk fails. Then the journal stays with its file.
+    /// When the disk fails. Then the journal keeps its current file.
     pub fn switch(&mut self, spare: Option<SpareJournal>) -> io::Result<FullJournal> {
         if let Some(spare) = &spare {
             self.block.note(FileNote::Released(spare.number));
@@ -221,7 +221,8 @@ impl Journal {
         self.commit()?;
         let next = match spare {
             Some(SpareJournal { file, .. }) => {
-                // The first block may reach the disk without its beginning. What the file was before would then look damaged.
+                // Erase the old head first. The new first block may reach the disk without its beginning, and the old contents would then
+                // look damaged.
                 file.write_at(0, &[0; HEAD])?;
                 file.sync()?;
                 file
@@ -236,7 +237,7 @@ impl Journal {
         let follows = FileNote::Follows { number: self.number, end: self.end };
         let end = write_notes(&*next, number, 0, &[FileNote::Size(next.size()?), follows])?;
         if let Err(error) = write_notes(&*self.file, self.number, self.end, &[FileNote::Continued]) {
-            // The note holds no record. It only lets a start notice that somebody deleted the next file.
+            // The note holds no record. It only lets a reader notice that somebody deleted the next file.
             tracing::warn!(%error, "cannot mark a journal file as full");
         }
         self.end = end;

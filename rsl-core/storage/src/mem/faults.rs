@@ -15,8 +15,8 @@ pub trait PowerFailure {
     /// How many of the unsynced bytes of a file survive, in the order of their writes.
     fn kept_bytes(&mut self, path: &Path, unsynced: usize) -> usize;
 
-    /// Stores what survives of a write over durable bytes at offset `at` of `file`. That may be any of its pages. `prefix` is its
-    /// share of [`kept_bytes`](Self::kept_bytes).
+    /// Stores what survives of a write over durable bytes at offset `at` of `file`. Any pages of the write may survive. `prefix` is the
+    /// write's share of [`kept_bytes`](Self::kept_bytes).
     fn overwrite(&mut self, path: &Path, file: &mut [u8], at: usize, bytes: &[u8], prefix: usize);
 }
 
@@ -37,7 +37,7 @@ impl<F: FnMut(&Path, usize) -> usize> PowerFailure for Prefixes<F> {
     }
 }
 
-/// Counts a call. Returns true if none was left.
+/// Counts down the remaining calls. Returns true if the count was already zero.
 const fn has_run_out(calls: &mut Option<u64>) -> bool {
     match calls {
         Some(0) => return true,
@@ -48,7 +48,7 @@ const fn has_run_out(calls: &mut Option<u64>) -> bool {
 }
 
 impl State {
-    /// Admits a call that changes something.
+    /// Counts a call that changes the disk, and fails if an injected fault applies.
     pub(super) fn change(&mut self) -> io::Result<()> {
         self.changes += 1;
         self.off |= has_run_out(&mut self.power);
@@ -56,7 +56,7 @@ impl State {
         if has_run_out(&mut self.fail_after) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Admits a sync.
+    /// Counts a sync, and fails if an injected fault applies.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.change()?;
         if self.broken { Err(io::Error::other("the sync failed")) } else { Ok(()) }
@@ -95,7 +95,7 @@ impl MemDisk {
         self.state().torn = Some(bytes);
     }
 
-    /// The time that files get.
+    /// Sets the modification time that files get when they are written.
     pub fn set_now(&self, now: Duration) {
         self.state().now = now;
     }
@@ -110,12 +110,12 @@ impl MemDisk {
         self.state().broken = broken;
     }
 
-    /// The power goes off at the call after the next `calls` that change something.
+    /// Schedules a power failure: `calls` more changes succeed, and the power goes off during the next change.
     pub fn arm(&self, calls: u64) {
         self.state().power = Some(calls);
     }
 
-    /// Takes back [`arm`](Self::arm).
+    /// Cancels the power failure scheduled by [`arm`](Self::arm).
     pub fn disarm(&self) {
         self.state().power = None;
     }
@@ -126,7 +126,7 @@ impl MemDisk {
         self.state().off
     }
 
-    /// Everything that was written is on the disk.
+    /// Makes all earlier writes durable.
     pub fn settle(&self) {
         let state = &mut *self.state();
         state.renames.clear();
@@ -139,7 +139,7 @@ impl MemDisk {
         }
     }
 
-    /// The process that used the disk is gone. Its handles are dead, and its locks are free.
+    /// Simulates the end of the process that used the disk: its handles become invalid, and its locks are released.
     pub fn end_process(&self) {
         let mut state = self.state();
         state.epoch += 1;

@@ -18,7 +18,7 @@ pub struct Content {
     pub durable: Vec<u8>,
     /// What was done since the last sync that succeeded, in order.
     pub(super) unsynced: Vec<Change>,
-    /// So many of these changes a failed sync has lost.
+    /// The number of changes at the start of `unsynced` that were lost in a failed sync.
     pub(super) lost: usize,
     pub(super) modified: Duration,
     /// Every open handle has a clone.
@@ -32,7 +32,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// The size that the file has at least then.
+    /// The minimum size of the file after this change.
     fn end(&self) -> u64 {
         match self {
             Change::Write(offset, bytes) => offset + bytes.len() as u64,
@@ -68,7 +68,7 @@ fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 }
 
 impl Content {
-    /// Keeps of the unsynced changes what `failure` chooses.
+    /// Simulates a power failure: keeps only the unsynced changes that `failure` chooses.
     pub(super) fn survive(&mut self, path: &Path, failure: &mut dyn PowerFailure) {
         self.lost = 0;
         let total = self.unsynced.iter().map(Change::weight).sum();
@@ -116,7 +116,7 @@ impl MemFile {
 
     fn put(&self, change: Change) -> io::Result<()> {
         let mut state = self.writing()?;
-        // What the power interrupts may yet arrive in part.
+        // A write that a power failure interrupts may still reach the disk in part.
         let outcome = state.change();
         if outcome.is_err() && !state.off {
             return outcome;
@@ -125,7 +125,7 @@ impl MemFile {
         let now = state.now;
         let is_full = state.full;
         let content = &mut state.files[self.id];
-        // What has its place is written on a full disk as well.
+        // A write that does not extend the file succeeds even on a full disk.
         let full = is_full && change.end() > content.live.len() as u64;
         let weight = change.weight();
         let part = if full { weight / 2 } else { torn.map_or(weight, |torn| torn.min(weight)) };
@@ -179,11 +179,11 @@ impl DiskFile for MemFile {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.writing()?;
         let synced = state.sync();
-        // A call that ends the process loses nothing by itself.
+        // If the process dies during this call, the changes stay unsynced, but are not marked as lost.
         state.reachable()?;
         let content = &mut state.files[self.id];
         if synced.is_err() {
-            // Only who writes the bytes again makes them durable.
+            // After a failed sync, the bytes become durable only if they are written again.
             content.lost = content.unsynced.len();
             return synced;
         }

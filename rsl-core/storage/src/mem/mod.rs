@@ -1,7 +1,7 @@
 //! The file system in memory, for tests and the simulator. It loses what was not synced, tears writes, and fails on demand.
 //!
-//! It exploits what [`Disk`] allows. The death of a process alone loses nothing, but what it did not sync stays unsynced. A sync that
-//! fails loses what was not synced, but the cache still returns it until the power fails: later syncs do not bring it back.
+//! It produces the failures that [`Disk`] allows. The death of a process alone loses nothing, but what it did not sync stays unsynced. A
+//! sync that fails loses what was not synced, but the cache still returns it until the power fails: later syncs do not bring it back.
 
 mod deleted;
 mod faults;
@@ -24,7 +24,7 @@ pub struct MemDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// All of a disk. The public fields are for a simulator that damages it.
+/// The whole state of a disk. The public fields are for a simulator that injects damage.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     /// The directories. Creating one is durable immediately.
@@ -41,7 +41,7 @@ pub struct State {
     /// The unsynced renames of directories, each with the old and the new path.
     moves: Vec<(PathBuf, PathBuf)>,
     locked: BTreeSet<PathBuf>,
-    /// The time that files get, and the times that a test has set instead.
+    /// The modification time that written files get, and the overrides that a test has set for single files.
     now: Duration,
     modified: BTreeMap<PathBuf, Duration>,
     /// Handles and locks of an earlier epoch are dead.
@@ -58,7 +58,7 @@ pub struct State {
     full: bool,
     /// Syncs fail.
     broken: bool,
-    /// The size of the disk, if it tells how much is free.
+    /// The size of the disk, if free space is simulated.
     capacity: Option<u64>,
 }
 
@@ -69,7 +69,7 @@ enum NameChange {
 }
 
 impl NameChange {
-    /// The directory whose sync makes it durable.
+    /// The directory whose sync makes this change durable.
     fn directory(&self) -> Option<&Path> {
         match self {
             NameChange::Set { path, .. } | NameChange::Remove(path) => path.parent(),

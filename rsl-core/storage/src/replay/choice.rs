@@ -16,7 +16,7 @@ impl Replay<'_> {
         let (listing, limit) = (self.listing, self.limit);
         // A read has failed, so the application may hold a part of a checkpoint.
         let mut holds_damage = false;
-        // A checkpoint that the device does not give may be intact and usable at the next start.
+        // A checkpoint that cannot be read because of an I/O error may be intact and usable at the next start.
         let mut may_be_sound = false;
         for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
             self.require_logs_after(decree)
@@ -45,7 +45,7 @@ impl Replay<'_> {
             if !loaded || reader.has_failed() {
                 holds_damage |= reader.has_failed();
                 let why = target.refusal().map(|why| format!(": {why}")).unwrap_or_default();
-                // The application may have stumbled over damage before a checksum has shown that.
+                // The application may have failed on damaged data before a checksum revealed the damage.
                 if !reader.has_failed() && !matches!(reader.verify_rest(), Err(CheckpointError::Block { .. }))
                 {
                     self.refused.push((decree, why.clone()));
@@ -68,9 +68,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Lets the application begin with its initial state. Existing services return false here at every start, although they
-    /// have that state, and legacy ignores the answer. `is_tolerated` is false if the state is known to be another one [DEC-5]
-    /// [HARD-573].
+    /// Lets the application begin with its initial state. Existing services return false here at every start, although they have that
+    /// state, and legacy ignores the answer. `is_tolerated` is false if the application's state is known to differ from the required one
+    /// [DEC-5] [HARD-573].
     fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
         let loaded = target.load(None);
         if !loaded && is_tolerated {
@@ -124,7 +124,7 @@ impl Replay<'_> {
         }
     }
 
-    /// The error for a start that cannot do without a sound checkpoint, if the application has refused one that `is_needed`.
+    /// Returns the startup error if the application has refused an intact checkpoint for which `is_needed` is true.
     pub(super) fn refusal(&self, is_needed: impl Fn(Decree) -> bool, is_copy: bool) -> Option<RestoreError> {
         let (decree, why) = self.refused.iter().find(|(decree, _)| is_needed(*decree))?;
         let path = self.path.join(FileName::Checkpoint(*decree).to_string());

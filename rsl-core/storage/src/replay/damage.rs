@@ -1,6 +1,5 @@
-//! Damage that other members can repair. The usable history ends before it, and the replica votes only after it has learned
-//! the rest. This happens only if the owner of the replica allows it: like legacy, a start otherwise fails [STOR-30]
-//! [HARD-375].
+//! Damage that other members can repair. The usable history ends before the damage, and the replica votes only after it has learned the
+//! rest. This happens only if the owner of the replica allows it: like legacy, a start otherwise fails [STOR-30] [HARD-375].
 
 use super::records::Current;
 use super::{Replay, ScannedLog};
@@ -11,7 +10,7 @@ use crate::types::{Position, RareBranch};
 /// What a replica can get from other members, if its own files lack it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Help {
-    /// Nothing: it is alone, or the caller is a tool.
+    /// Nothing: the replica is alone, or the caller is a tool.
     #[default]
     None,
     /// What a damaged checkpoint covered [HARD-374].
@@ -21,7 +20,7 @@ pub(crate) enum Help {
 }
 
 impl Replay<'_> {
-    /// Whether the error is one that other members can repair, if there are any.
+    /// Whether other members, if the set has any, can repair this error.
     fn can_repair(&self, error: &RestoreError) -> bool {
         let is_damage = matches!(
             *error.reason,
@@ -43,8 +42,8 @@ impl Replay<'_> {
 
     /// Ends the usable history at `offset` of a log, or returns the error again.
     ///
-    /// The rest may contain any vote and promise, so the directory counts as lost. What the sound records in it prove is kept
-    /// in the progress file [HARD-395].
+    /// The rest of the log may contain any vote and promise, so the directory is marked as having lost data. The progress file keeps the
+    /// facts gathered from the intact records after the damage [HARD-395].
     pub(super) fn end_history(
         &mut self,
         error: RestoreError,
@@ -55,13 +54,13 @@ impl Replay<'_> {
             return Err(error);
         }
         let remains = self.read_remains(log.name, offset)?;
-        // Those who have left the set cannot replace what it has chosen since.
+        // A sole member cannot be repaired. Members that have left the set lack the decrees that were chosen after they left.
         if remains.members.map_or(!self.has_others(), |members| members <= 1) {
             return Err(error);
         }
         RareBranch::LogRepaired.reached();
         if !self.is_lost() {
-            // Nothing that is missing in another way may be newer.
+            // The newest intact vote marks the end of the history only if no other loss can hide a newer vote.
             let is_last = |newest: &Position| {
                 newest.decree >= self.progress.chosen && !self.lacks_newest_log() && self.relearn.is_none()
             };
@@ -75,7 +74,7 @@ impl Replay<'_> {
         if self.hidden.take().is_some()
             && let Some(before) = self.logs.last_mut()
         {
-            // Its last record was damaged, not torn.
+            // The last record of the previous log was damaged, not torn.
             before.is_damaged = true;
         }
         let (name, path) = (log.name, log.path.to_owned());
@@ -90,9 +89,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write
-    /// leaves pages of zeroes. Over zeroes it may also end within the last page: a replica with others then learns again, to be
-    /// safe, but a sole member would never start.
+    /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write leaves pages
+    /// of zeroes. Over preallocated zeroes, the write may also end within the last page: a replica with peers then learns the record again,
+    /// to be safe, but a sole member would never start.
     pub(super) fn is_damage<S: ReadAt + ?Sized>(
         &self,
         log: &Current<'_>,

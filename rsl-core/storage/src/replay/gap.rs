@@ -1,4 +1,4 @@
-//! A gap in the logs that only a damaged checkpoint covers, and the records after it [HARD-374].
+//! A gap in the logs that only a damaged checkpoint covers, and the records after the gap [HARD-374].
 
 use super::Replay;
 use super::records::{Current, promise_of_next_configuration};
@@ -9,8 +9,9 @@ use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Sets a log without votes aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later
-    /// start could use that checkpoint. Left in place, it would pass for the newest log [HARD-374] [STOR-17].
+    /// Sets aside a log that has no votes and was started for a checkpoint that is now unusable. If earlier votes were appended to this
+    /// log, the checkpoint could never be used again. If the log stayed in place, it would be mistaken for the newest log [HARD-374]
+    /// [STOR-17].
     pub(super) fn leave_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
         while let [_, .., newest] = &self.logs[..]
             && newest.indexed.last().is_none()
@@ -24,8 +25,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Marks the unusable checkpoints that the shortened history does not reach. A later start may load one of them. Like a copied
-    /// one, it then lacks promises that the logs before it hold [HARD-368].
+    /// Marks the unusable checkpoints that the shortened history does not reach. The replica may load one of them at a later start. Like a
+    /// copied checkpoint, it then lacks promises that are in the earlier logs [HARD-368].
     pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
         let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
         self.unusable
@@ -86,7 +87,7 @@ impl Replay<'_> {
         Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }))
     }
 
-    /// Reads a record after the gap. Only the promises and votes that it proves count. The records must be in the
+    /// Reads a record after the gap. It is used only as evidence of what the replica has promised and accepted. The records must be in the
     /// same order as before the gap [HARD-375], unless another unusable checkpoint covers a second gap.
     pub(super) fn record_after_gap(
         &mut self,

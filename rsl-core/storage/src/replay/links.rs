@@ -1,7 +1,9 @@
-//! Linked votes in a replay, also those whose link does not name the vote before them [V7-21].
+//! Replays linked votes, which identify their predecessor. This includes votes whose link does not match the preceding vote in the log
+//! [V7-21].
 //!
-//! Sound logs have such votes: the one before had passed, so the replica did not fetch it when a later primary proposed it again.
-//! But the votes before may also be those of a deposed primary. So the replay looks for signs of that before it executes them.
+//! Intact logs can have such a mismatch: the preceding vote was already chosen, so the replica did not fetch it when a later primary
+//! proposed it again. But the preceding votes may also come from a deposed primary. So the replay looks for signs of that before it
+//! executes them.
 
 use super::Replay;
 use super::records::Current;
@@ -14,7 +16,7 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Takes a linked vote. It replaces those of its decree and after it, and says which ones were chosen [V7-21].
+    /// Replays a linked vote. It replaces the votes of the same and later decrees, and says which earlier decrees were chosen [V7-21].
     pub(super) fn linked_vote(
         &mut self,
         vote: Vote,
@@ -40,7 +42,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Refuses the linked vote at `offset` if it would pass votes that may not have been chosen.
+    /// Refuses the linked vote at `offset` if it would cause the execution of votes that may not have been chosen.
     pub(super) fn check_link(&self, vote: &Vote, log: &Current<'_>, offset: u64) -> Result<(), RestoreError> {
         let is_other = self.unexecuted(vote.decree().previous()).is_some_and(|own| !vote.is_linked_to(own));
         if !is_other || !self.logs_after_gap.is_empty() {
@@ -62,8 +64,8 @@ impl Replay<'_> {
         tail.find(|own| own.decree() == decree).filter(|_| decree > self.executed)
     }
 
-    /// A decree before `vote` that has another value in the checkpoint or in a later record. Then `vote` is a misplaced page, or
-    /// follows one.
+    /// Finds a decree before `vote` that has a different value in the checkpoint or in a later record. If there is such a decree, `vote`
+    /// lies on a misplaced disk page or follows such a page.
     fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
         let before = vote.decree().previous();
         let differs = |other: &Vote| {
@@ -94,14 +96,14 @@ impl Replay<'_> {
         Ok(None)
     }
 
-    /// Refuses a linked vote that may continue a copied checkpoint which this replay has not loaded. Such a gap shows in no
-    /// decree: the log can hold votes of a deposed primary up to there, which were never chosen [V7-21].
+    /// Refuses a linked vote that may continue a copied checkpoint which this replay has not loaded. The decree numbers do not reveal such
+    /// a gap: the log can hold votes of a deposed primary up to the checkpoint, which were never chosen [V7-21].
     fn check_copies(&self, vote: &Vote) -> Result<(), RestoreReason> {
         let before = vote.decree().previous();
         let checkpoints = &self.listing.checkpoints;
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
         let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
-        // Earlier releases left no marks: before the oldest checkpoint, one may have been deleted anywhere.
+        // Earlier releases left no copy marks: before the oldest checkpoint, a copied checkpoint may have been deleted anywhere.
         let has_skipped = self.ignores_checkpoints || !self.unusable.is_empty();
         let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
         adjacent.or(oldest).map_or(Ok(()), |needed| {
@@ -120,8 +122,8 @@ impl Replay<'_> {
         marks.chain(loaded.copied.then_some(loaded.info.decree)).max()
     }
 
-    /// Marks the place of a loaded checkpoint of another member, so that `check_copies` knows it without that file. Call it before
-    /// anything is appended.
+    /// Writes the copy mark if the loaded checkpoint comes from another member, so that `check_copies` knows its decree even after the
+    /// checkpoint is deleted. Call it before anything is appended.
     pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
         let Some(loaded) = &self.checkpoint else { return Ok(()) };
         if loaded.copied && loaded.next_vote.is_linked() {

@@ -1,5 +1,5 @@
-//! Signs that a directory has lost records without any damage to show for it: missing, emptied or shortened logs. The replica
-//! then votes only when the engine has evidence that nothing is missing [HARD-395] [HARD-398].
+//! Detects that a directory has lost records without visible damage: missing, emptied or shortened logs. The replica then votes only when
+//! the engine has evidence that nothing is missing [HARD-395] [HARD-398].
 
 use super::{Help, Replay};
 use crate::format::{FileName, Progress, Promise};
@@ -11,7 +11,7 @@ impl Replay<'_> {
     pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
         self.progress = progress;
         if !self.is_lost() {
-            // It is left from a repair that has ended.
+            // `newest` is left over from a repair that has ended.
             self.progress.newest = None;
         }
         self
@@ -38,7 +38,7 @@ impl Replay<'_> {
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let (held, proved) = (self.accepted.decree(), self.progress.chosen);
-        // A replica that knows the newest vote which it has to learn again has set its logs aside itself.
+        // If the replica already knows the newest vote that it must learn again, it has set the missing logs aside itself.
         let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
         let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
             RareBranch::LogsMissing.reached();
@@ -53,7 +53,8 @@ impl Replay<'_> {
         self.require_relearning(Promise::all_lost(self.voting_configuration.number));
     }
 
-    /// A replica with a history has a log record, and saves a checkpoint only when the vote after it is in the log [XFER-34].
+    /// Whether logs are missing. A replica with a history has a log record, and saves a checkpoint only when the vote after the checkpoint
+    /// is in the log [XFER-34].
     fn lacks_logs(&self, checkpoint: Decree) -> bool {
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
         // The header of versions 1 and 2 does not say who has saved the checkpoint.

@@ -21,11 +21,11 @@ pub(super) struct Current<'a> {
     pub(super) used: bool,
     /// Whether the log contained a vote so far.
     pub(super) has_votes: bool,
-    /// Whether it contained a linked vote so far.
+    /// Whether the log contained a linked vote so far.
     pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
-    /// The end of the last vote for a new decree. A record after it may be an old page that has landed on such a vote.
+    /// The end of the last vote for a new decree. A record after it may be a stale disk page that has overwritten such a vote.
     pub(super) advanced_to: u64,
     /// The votes so far.
     pub(super) indexed: IndexedLog,
@@ -179,7 +179,7 @@ impl Replay<'_> {
             current.highest_ballot = current.highest_ballot.max(ballot);
         }
         if let Some(vote) = vote {
-            // Only now: after a refused record, a repair continues the log as it was.
+            // Update the index only now. If the record is refused, a repair continues the log from the unchanged index.
             current.indexed.cut(vote.decree.next());
             assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
             self.highest_vote = self.highest_vote.max(vote.decree);
@@ -226,7 +226,7 @@ impl Replay<'_> {
         // Without a checkpoint, decree 0 was accepted but is never executed [HARD-369].
         let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
         let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
-        // The vote was in flight when its configuration ended. The loaded checkpoint is of a later one.
+        // The vote was in flight when its configuration ended. The loaded checkpoint belongs to a later configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
             if self.last_configuration > record.header().configuration {
                 let previous = Box::new(self.accepted.position());
@@ -245,8 +245,8 @@ impl Replay<'_> {
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
             is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
-        // The votes that it replaces may be in an earlier log, which a start from a copied checkpoint does not read. After a
-        // repair, an own checkpoint can be ahead of the log as well.
+        // The votes that this vote replaces may be in an earlier log, which is not read when the replica starts from a copied checkpoint.
+        // After a repair, the replica's own checkpoint can be ahead of the log as well.
         let may_be_ahead =
             self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
         self.has_replaced |=
@@ -322,7 +322,7 @@ impl Replay<'_> {
         }
         if previous != Position::default() {
             let found = vote.position();
-            // Only a decision ends the linked votes.
+            // An unlinked vote may follow a linked vote only after a Decision record.
             if !found.is_next(&previous) || self.accepted.is_linked() {
                 return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
             }
@@ -346,7 +346,7 @@ impl Replay<'_> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) {
-        // No start could use a checkpoint without members.
+        // A replica could not start from a checkpoint without members.
         let can_save = !self.saving_refused && !self.state_configuration.members.nodes.is_empty();
         if let Some(directory) = save_to.filter(|_| is_asked && can_save) {
             self.save(directory, next, target);
@@ -366,7 +366,7 @@ impl Replay<'_> {
         self.state_version = vote.version();
         let save = target.execute(vote);
         if let Some(members) = vote.reconfiguration() {
-            // A replay from the first decree may not know the number, because the checkpoint of the bootstrap is gone.
+            // A replay from the first decree may not know the configuration number, because the checkpoint of the bootstrap is gone.
             let number = self.state_configuration.number.max(vote.header().configuration);
             self.state_configuration = Configuration {
                 number: number.saturating_add(1),

@@ -1,4 +1,4 @@
-//! What the sound records after damage prove: promises, chosen decrees, the members, and perhaps the newest vote.
+//! Gathers facts from the intact records after the damage in a log: promises, chosen decrees, the members, and perhaps the newest vote.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use crate::format::{FileName, LogEnd, LogScanner, PAGE, Record, Step, Tail};
 use crate::outcome::{RestoreError, RestoreReason};
 use crate::types::{Ballot, Decree, Position};
 
-/// The sound records after damage.
+/// A summary of the intact records after the damage.
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     pub(super) promised: Ballot,
@@ -38,7 +38,8 @@ impl Remains {
         let chosen = if vote.is_linked() { vote.chosen_before() } else { header.decree.previous() };
         self.chosen = self.chosen.max(chosen);
         self.proposed = vote.reconfiguration().map(|members| members.nodes.len());
-        // Any other vote may be an old page that has landed on the newest one.
+        // Only a vote above all earlier votes can be the newest. Any other vote may be a stale disk page that has overwritten the newest
+        // vote.
         self.newest = ((header.ballot, header.decree) > self.highest).then(|| vote.position());
         self.highest = self.highest.max((header.ballot, header.decree));
     }
@@ -67,8 +68,8 @@ impl Replay<'_> {
         let reached = name.max(self.highest_vote).max(self.executed);
         let mut end = from;
         LogScanner::new(&*file)?.records_from(from, |at, record| {
-            // A record takes at least one page, which limits the decree at this place. A vote above it is data of a damaged
-            // record that resembles one.
+            // A record takes at least one page, which limits the decree at this place. A vote above that limit is really data inside a
+            // damaged record that looks like a vote.
             let is_near = record.header().decree.0 <= reached.0.saturating_add(2 + at / PAGE);
             if at != end {
                 remains.newest = None;

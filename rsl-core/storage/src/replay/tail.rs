@@ -76,7 +76,8 @@ impl Replay<'_> {
     /// their votes again, as after a gap [HARD-374]. The header of the damaged record counts if it is plausible;
     /// otherwise the record may have been a vote for the next decree.
     ///
-    /// If more than its first page is unreadable, that may be another record with any vote or promise: the directory counts as lost.
+    /// If more than the first page of the damaged record is unreadable, those pages may hide another record with any vote or promise. The
+    /// directory is then marked as having lost data.
     ///
     /// With preallocated zeroes each record is written alone, so the same holds there. However, the header itself may
     /// be missing; the log is then unusable.
@@ -113,7 +114,8 @@ impl Replay<'_> {
             let known = *last;
             prove(id, position, last, promised);
             if is_linked && id == RecordId::Vote {
-                // The newest linked vote need not be the highest: both parts have to be learned again.
+                // The newest linked vote need not be the highest: the replica must learn up to both the highest decree and the highest
+                // ballot.
                 *last = Position::new(known.decree.max(position.decree), known.ballot.max(position.ballot));
             }
         };
@@ -203,7 +205,7 @@ impl Replay<'_> {
         }
     }
 
-    /// A log only repeats others if no new record follows its damage either [HARD-374].
+    /// Checks the records after the damage in a log that repeats other logs. None of them may be new either [HARD-374].
     fn check_repeated_end<S: ReadAt + ?Sized>(
         &self,
         path: &Path,
@@ -238,7 +240,7 @@ impl Replay<'_> {
     }
 }
 
-/// Adds what an unusable record proves: an accepted vote or a promise.
+/// Raises `last` and `promised` to the accepted vote or the promise that an unusable record shows.
 fn prove(id: RecordId, position: Position, last: &mut Position, promised: &mut Ballot) {
     *promised = (*promised).max(position.ballot);
     // The decree is compared first, because the ballot of a damaged header may be too high.

@@ -1,5 +1,4 @@
-//! The identity file of a data directory. The start reads it; the replica replaces it whenever it learns more
-//! [V7-25].
+//! The identity file of a data directory. The replica reads the file at startup, and replaces it whenever it learns more [V7-25].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,10 +31,10 @@ impl Directory {
         self.replace(IDENTITY_FILE, &identity.encode())
     }
 
-    /// Like [`write_identity`](Self::write_identity), with all that the file can hold.
+    /// Like [`write_identity`](Self::write_identity), but writes all fields of the file.
     ///
     /// # Errors
-    /// The same.
+    /// Like [`write_identity`](Self::write_identity).
     ///
     /// # Panics
     /// If the record [breaks an invariant](DirectoryRecord::broken_invariant).
@@ -72,15 +71,15 @@ pub fn read_identity(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Ide
     read(disk, directory, |bytes| Identity::decode(bytes).map(Some))
 }
 
-/// Like [`read_identity`], with all that the file holds.
+/// Like [`read_identity`], but returns all fields of the file.
 ///
 /// # Errors
-/// The same.
+/// Like [`read_identity`].
 pub fn read_record(disk: &dyn Disk, directory: &Path) -> io::Result<Option<DirectoryRecord>> {
     read(disk, directory, |bytes| DirectoryRecord::decode(bytes).map(Some))
 }
 
-/// The history that a directory belongs to, if that has an identity.
+/// Reads the lineage of a directory: its set and that set's ancestors. `None` if the set has no identity.
 ///
 /// # Errors
 /// Like [`read_identity`].
@@ -88,7 +87,8 @@ pub fn read_lineage(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Line
     read(disk, directory, Lineage::decode)
 }
 
-/// What the operator has to know about a directory whose replica has stopped for a difference, or is being repaired for one [V7-47].
+/// A message for the operator if the replica of this directory has diverged from the majority, and has stopped or is being repaired
+/// [V7-47].
 #[must_use]
 pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
     if let Some(Repair::TakeState(source)) =
@@ -139,17 +139,17 @@ fn read<T>(
     }
 }
 
-/// What a replica's start concludes from the identity file. The replica and the tools that predict a start call the
-/// same function. The text form tells an operator what follows and what to do.
+/// What a starting replica concludes from the identity file. The replica and the tools that predict a start call the same function. The
+/// text form tells an operator what follows and what to do.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum IdentityAtStart {
-    /// The file is missing. The start creates an identity for the directory and learns the identity of the set from
-    /// the other members.
+    /// The file is missing. The replica creates an identity for the directory and learns the identity of the set from the other members.
     Absent,
-    /// A tool has made the directory for a new set with this identity. The start adds the member and an identity of the directory.
+    /// A tool has made the directory for a new set with this identity. At startup, the replica adds the member and an identity of the
+    /// directory.
     NewSet(SetId),
-    /// The file is valid and stays. The start fails if it names another member, and warns if it names another
+    /// The file is valid and stays. The replica refuses to start if the file names another member, and warns if the file names another
     /// address.
     Kept(Identity),
     /// The file is damaged and treated like a missing one, because the other members know the identity of the set.

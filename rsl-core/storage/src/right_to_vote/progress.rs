@@ -1,4 +1,4 @@
-//! The progress file and the operator's word in a directory [HARD-398].
+//! The progress file, which records how far the log has reached, and the file with which an operator vouches for a directory [HARD-398].
 
 use std::io;
 use std::path::Path;
@@ -12,8 +12,8 @@ use crate::format::{PROGRESS_FILE, Progress, VOUCH_FILE};
 const MAX_PROGRESS_FILE: usize = 4096;
 
 impl Directory {
-    /// Notes how far the log reaches. Call it only when that is durable. The file itself is not synced: an older one is
-    /// still true, and a torn one is no sign of a loss.
+    /// Notes how far the log reaches. Call it only when the log is durable up to there. The file itself is not synced: an older version is
+    /// still true, and a torn file does not indicate lost data.
     ///
     /// # Errors
     /// When the disk fails.
@@ -21,7 +21,7 @@ impl Directory {
         write_progress(&*self.disk, self.path(), progress).map(drop)
     }
 
-    /// What the logs are known to have held: no decree, if the file is missing or damaged. After a restart it goes to
+    /// What the logs are known to have held: no decree, if the file is missing or damaged. After a restart the result is passed to
     /// [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
     ///
     /// # Errors
@@ -36,8 +36,8 @@ impl Directory {
         self.disk.open(&self.path().join(VOUCH_FILE), OpenMode::Read).is_ok()
     }
 
-    /// Removes the operator's word, and the progress that it overrules. Call it before the replica votes: the word must not
-    /// count for a later loss.
+    /// Removes the vouch file, and the progress file that it overrules. Call it before the replica votes, so that the operator's permission
+    /// does not also cover a later loss.
     ///
     /// # Errors
     /// When the disk fails.
@@ -54,8 +54,8 @@ impl Directory {
     }
 }
 
-/// Says that a directory which may have lost something may vote as it is. Its replica may be running. Acknowledged requests
-/// are lost if only absent members have them.
+/// Allows the member of a directory to vote, although it may have lost data. Its replica may be running. Acknowledged requests are lost if
+/// only absent members have them.
 ///
 /// # Errors
 /// When the disk fails.
@@ -97,15 +97,16 @@ fn checksum_in(file: &[u8]) -> &[u8] {
 /// Which release has written the progress file last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastWriter {
-    /// One that keeps no generations [V7-46].
+    /// A release that does not track the generations of directories [V7-46].
     Early,
-    /// One that notes its highest ballot in the identity file [V7-48].
+    /// A release that notes its highest ballot in the identity file [V7-48].
     This,
-    /// One between these two, or the file does not tell.
+    /// A release between `Early` and `This`, or the file does not show the release.
     Unknown,
 }
 
-/// Each of those two changes has added a copy of the checksum to the file, and the releases before it leave that copy as it is.
+/// Finds out which release last wrote the progress file. Two changes each appended a copy of the checksum to the file: the generations of
+/// directories, and the highest ballot. Releases from before a change do not update its copy.
 pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
     let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {

@@ -1,7 +1,8 @@
-//! What has happened to a directory since this library has last started there, and which of our own files that outdates [V7-48].
+//! Detects whether another program or an operator has changed a directory since this library last started there, and corrects the files
+//! that are now out of date [V7-48].
 //!
-//! Until a set uses pipelining, a replica notes each higher ballot in its identity file before it logs that. So a log with a still
-//! higher ballot proves that another program has written it. The proof can be missing, so nothing but the progress file depends on it:
+//! Until a set uses pipelining, a replica notes each higher ballot in its identity file before it logs the ballot. So a log with a still
+//! higher ballot proves that another program has written it. This evidence can be missing, so nothing but the progress file depends on it:
 //! where a legacy program may run, the identity is provisional, and the other facts are bound to a checkpoint.
 
 use std::fmt;
@@ -29,11 +30,11 @@ pub const SIGN_FILE: &str = "rsl.ours";
 /// See [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
-/// Why some of this library's files in a directory are out of date. The text form says what a start does about it.
+/// Why some of this library's files in a directory are out of date. The text form says what a starting replica does about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
-    /// An earlier release has run, which keeps everything up but the generations of the directories.
+    /// An earlier release has run here. It maintains everything except the generations of the directories.
     EarlierRelease,
     /// A legacy program has run. Its operator may have replaced the history, and the members may have agreed on another identity.
     Legacy,
@@ -77,7 +78,7 @@ impl Takeover {
         let mut found = Vec::new();
         match last_writer(disk, dir)? {
             LastWriter::Early => found.push(Takeover::EarlierRelease),
-            // No legacy program starts beside the guard.
+            // A legacy program cannot start while the guard file exists.
             LastWriter::This
                 if !listing.has(LEGACY_GUARD_FILE) && has_foreign_ballot(disk, dir, &listing) =>
             {
@@ -88,7 +89,7 @@ impl Takeover {
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
         };
-        // The backup of a store has such a header too. A restored set waits for all its members.
+        // The backup of a state on disk also has a tool-made header. But a restored set waits for all its members.
         let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
         let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
         let is_whole = |made: &Decree| {
@@ -108,7 +109,7 @@ impl Takeover {
         Ok(found)
     }
 
-    /// Whether the progress file is void.
+    /// Whether this event invalidates the progress file.
     #[must_use]
     pub fn voids_progress(self) -> bool {
         matches!(self, Takeover::Legacy | Takeover::MadeCheckpoint(_))
@@ -121,25 +122,25 @@ impl Takeover {
             record.past.history.clear();
         }
         if self.voids_progress() {
-            // The ballot keeps the proof until the progress file is gone too.
+            // Keep the highest ballot, so that the takeover can be detected again until the progress file is deleted too.
             let highest_ballot = record.past.highest_ballot;
             record.past = Past::default();
             record.past.highest_ballot = highest_ballot;
         }
         if let Takeover::MadeCheckpoint(made) = self {
-            // `is_made` has seen this ballot number in its header.
+            // `is_made` has checked that the ballot number in the checkpoint's header is 1.
             record.past.founded_at = Some((made.next(), 1));
         }
         if let (Takeover::Legacy, Some(set)) = (self, record.identity.claim.settled) {
-            // As a proposal it comes back, unless the others have settled on another identity.
+            // Turn the settled identity into a proposal. It is settled again, unless the other members have agreed on another identity.
             let proposal = Some(SetProposal { ballot: Ballot::EMPTY, set, accepted: true });
             record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
         }
     }
 }
 
-/// Tells a checkpoint from another one of the same decree, by its size and both its ends. They hold its next vote, and the checksum of
-/// its last block. 0 if there is none, or it cannot be read.
+/// Computes a fingerprint that distinguishes a checkpoint from another one of the same decree, by its size and both its ends. The ends hold
+/// its next vote, and the checksum of its last block. Returns 0 if there is no checkpoint, or it cannot be read.
 #[must_use]
 pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree>) -> u64 {
     let read = |decree| -> io::Result<u64> {
@@ -151,7 +152,7 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
         sum.update(&size.to_le_bytes());
         for offset in [0, size - end.len() as u64] {
             read_exact_at(&*file, offset, &mut end)?;
-            // In their own order, a block and its checksum would cancel each other out.
+            // Reverse the bytes. In file order, a block and its stored checksum would cancel each other out.
             end.reverse();
             sum.update(&end);
         }
@@ -160,14 +161,14 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
     decree.and_then(|decree| read(decree).ok()).unwrap_or(0)
 }
 
-/// Whether the newest log has a higher ballot than this library can have written there. What cannot be read proves nothing.
+/// Whether the newest log has a higher ballot than this library can have written there. Returns false if a file cannot be read.
 fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
     let open = |name: FileName| disk.open(&dir.join(name.to_string()), OpenMode::Read).ok();
     let find = || {
         let record = read_record(disk, dir).ok()??;
         let mut own = record.past.highest_ballot?.max(read_promise(disk, dir).ok()?.promised.id);
         if let Some(newest) = listing.checkpoints.last() {
-            // A start from a copied checkpoint logs the ballots of that before anything else.
+            // A replica that starts from a copied checkpoint first logs the ballots of that checkpoint.
             let file = open(FileName::Checkpoint(*newest))?;
             let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
             if header.member != record.identity.member {
@@ -187,12 +188,13 @@ fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
     find().is_some()
 }
 
-/// The newest checkpoint, if a tool has made it. A replica marks it as a copy when it first has it, so it counts once.
+/// The decree of the newest checkpoint, if a tool has made it and it has no copy mark. A replica adds that mark when it first sees the
+/// checkpoint, so the checkpoint is reported only once.
 fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> io::Result<Option<Decree>> {
     let Some(&decree) = listing.checkpoints.last().filter(|decree| !listing.has(&copy_mark(**decree))) else {
         return Ok(None);
     };
-    // The start reports a checkpoint that cannot be read.
+    // An unreadable checkpoint is reported later during startup.
     let header = disk
         .open(&dir.join(FileName::Checkpoint(decree).to_string()), OpenMode::Read)
         .map_err(CheckpointError::from)
@@ -201,7 +203,8 @@ fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> i
 }
 
 impl Directory {
-    /// Corrects this library's files at the start of a replica, and returns why. After a crash the next start finds the same.
+    /// Corrects this library's files at the start of a replica, and returns the reasons. After a crash the replica finds the same reasons
+    /// again.
     ///
     /// # Errors
     /// When the disk fails.
@@ -209,7 +212,7 @@ impl Directory {
         let (disk, dir) = (&*self.disk, self.path());
         let found = Takeover::find(disk, dir)?;
         for takeover in &found {
-            // The start deals with a damaged file.
+            // A damaged identity file is handled elsewhere during startup.
             if let Ok(Some(mut record)) = read_record(disk, dir) {
                 takeover.correct(&mut record);
                 if record.is_provisional && *takeover != Takeover::EarlierRelease {
@@ -224,7 +227,8 @@ impl Directory {
             match takeover {
                 Takeover::EarlierRelease | Takeover::OtherCheckpoint => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
-                // In an empty directory it may only seed a wiped member, which has to ask the others as usual.
+                // In an empty directory the checkpoint may just be the initial state of a wiped member, which has to ask the others as
+                // usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }
@@ -235,7 +239,7 @@ impl Directory {
         Ok(found)
     }
 
-    /// The directory is a copy from another member. Nothing that it says about that member's right to vote counts for this one.
+    /// Prepares a directory that was copied from another member. That member's right to vote does not carry over to this member.
     ///
     /// # Errors
     /// When the disk fails.

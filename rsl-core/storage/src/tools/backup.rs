@@ -9,12 +9,12 @@ use crate::rewrite::publish;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 use crate::{CheckpointReader, CheckpointRewrite, Disk, DiskFile, OpenMode, made_header};
 
-/// How far the new file of a backup is.
+/// How much of a new backup file is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has no byte yet.
+    /// The file is still empty.
     Empty,
-    /// It has all its bytes.
+    /// The file is completely written.
     Written,
 }
 
@@ -24,7 +24,7 @@ pub struct BackupFile<'a> {
     pub disk: &'a Arc<dyn Disk>,
     /// The name of the backup. The new file is written beside it.
     pub path: &'a Path,
-    /// Names the new file, because several backups may run at once.
+    /// Makes the temporary file name unique, because several backups may run at once.
     pub random: u64,
     /// Sets the permissions of the new file.
     pub protect: &'a dyn Fn(&Path, Stage) -> io::Result<()>,
@@ -85,7 +85,7 @@ impl BackupFile<'_> {
     }
 }
 
-/// A stream that must not end early. Checkpoints of versions 1 and 2 would not show that.
+/// A stream that fails if it ends early. In checkpoints of versions 1 and 2, a truncation could not be detected otherwise.
 #[derive(Debug)]
 pub struct Exactly<R>(pub io::Take<R>);
 

@@ -1,4 +1,4 @@
-//! Whether a tool can take a directory for the history of a replica.
+//! Checks whether a directory holds a replica's history that a tool can use.
 
 use std::io;
 use std::path::Path;
@@ -42,7 +42,7 @@ pub fn plan_start(
     plan_for(disk, dir, &settings, (Help::None, Progress::default()), &mut SimulatedApplication { usable }).0
 }
 
-/// Why a replica that starts would not vote before it has learned decrees again that its directory has held.
+/// Returns a note if the directory has lost decrees that it once held. A replica would have to learn them again before it votes.
 ///
 /// # Errors
 /// When the disk fails.
@@ -59,7 +59,8 @@ pub fn shortfall(disk: &Arc<dyn Disk>, dir: &Path, usable: Usable<'_>) -> io::Re
     Ok(plan.notes.into_iter().find(|note| matches!(note, Note::Shortfall { .. } | Note::LogsMissing { .. })))
 }
 
-/// Returns why a directory cannot restore a replica's history: either the error that a start would report, or that it holds no history.
+/// Returns why a directory cannot restore a replica's history: either the error that a starting replica would report, or that it holds no
+/// history.
 #[must_use]
 pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String> {
     match (IdentityAtStart::read(disk, dir), &plan.outcome) {
@@ -71,7 +72,7 @@ pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String>
     }
 }
 
-/// [`start_refusal`] for a start that names some members.
+/// [`start_refusal`] for a replica whose caller supplies a list of members.
 pub(super) fn refusal(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -81,8 +82,8 @@ pub(super) fn refusal(
     start_refusal(&**disk, dir, &plan_start(disk, dir, Some(Arc::default()), zeroes_ahead, usable))
 }
 
-/// Returns a message if the listing of the directory has no log and no checkpoint. The message lists subdirectories that do, in case
-/// the user named the parent directory.
+/// Returns a message if the listing of the directory has no log and no checkpoint. The message lists subdirectories that have such files,
+/// in case the user named the parent directory.
 #[must_use]
 pub fn without_history(disk: &dyn Disk, dir: &Path) -> Option<String> {
     let holds_some = |listing: &Listing| !listing.logs.is_empty() || !listing.checkpoints.is_empty();

@@ -1,4 +1,4 @@
-//! Reads the votes that the logs of a directory prove to be chosen, from any decree on and without a state.
+//! Reads the votes that are known to be chosen from the logs of a directory. It can begin at any decree, and needs no application state.
 
 use std::io::Write;
 use std::path::Path;
@@ -18,9 +18,9 @@ use crate::{
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ChosenEnd {
-    /// The last decree that is proved to be chosen, or else the one after which the reading began.
+    /// The last decree that is known to be chosen. If none was found, the decree after which the reading began.
     pub last: Decree,
-    /// The accepted votes after it, oldest first. They may never be chosen.
+    /// The accepted votes after `last`, oldest first. They may never be chosen.
     pub unproved: Vec<Vote>,
     /// Why the logs cannot be followed further, although they hold more.
     pub problem: Option<String>,
@@ -30,8 +30,8 @@ pub struct ChosenEnd {
     pub(super) newest: Option<Decree>,
 }
 
-/// Calls `each` with the chosen vote of every decree after `after`, up to `limit`. The proof is that of a restart [STOR-60] [V7-21].
-/// It takes no lock and writes nothing, so the replica may be running.
+/// Calls `each` with the chosen vote of every decree after `after`, up to `limit`. A vote counts as chosen by the same rules as at a
+/// restart [STOR-60] [V7-21]. The function takes no lock and writes nothing, so the replica may be running.
 pub fn read_chosen(
     disk: &Arc<dyn Disk>,
     dir: &Path,

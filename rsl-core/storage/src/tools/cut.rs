@@ -1,4 +1,4 @@
-//! Decides which requests of the logs after a backup a restore keeps.
+//! Decides which of the requests logged after a backup are restored. The *cut* is the position at which the restored history ends.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::wire::Vote;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Until {
-    /// All that they prove to be chosen.
+    /// Everything that the logs show to be chosen.
     End,
     /// Everything before the command at this position. With index 0, that is everything before its decree.
     Position(CommandPosition),
@@ -25,16 +25,17 @@ pub enum Until {
     Time(SystemTime),
 }
 
-/// How a `Replicated` keeps its time, in microseconds since 1970. The crate that knows its formats is above this one.
+/// How a `Replicated` keeps its time, in microseconds since 1970. The caller supplies these functions, because the formats are defined in a
+/// higher-level crate.
 #[derive(Clone, Copy, Debug)]
 pub struct Timekeeping {
     /// The time of a saved state, which is 0 if it keeps none. `None` for another kind of service.
     pub of_state: fn(&mut dyn Read) -> Option<u64>,
-    /// The time of the batch of a vote, if the batch before had this time.
+    /// Computes the time of a vote's batch from the time of the previous batch.
     pub after: fn(u64, &Vote) -> u64,
-    /// A request that only brings this time.
+    /// Encodes a request that carries only the given time.
     pub alarm: fn(u64) -> Bytes,
-    /// The earlier commands that a vote orders to skip.
+    /// Returns the positions of the earlier commands that a vote marks as skipped.
     pub skips: fn(&Vote) -> Vec<CommandPosition>,
 }
 
@@ -44,7 +45,7 @@ pub(super) struct LogsAfter {
     pub(super) dir: PathBuf,
     /// The backup has the state after this decree.
     pub(super) backup: Decree,
-    /// The time of that state. `None` unless the service is a `Replicated`.
+    /// The time of the backup's state. `None` unless the service is a `Replicated`.
     pub(super) time: Option<u64>,
     pub(super) timekeeping: Timekeeping,
 }
@@ -54,7 +55,7 @@ pub(super) struct LogsAfter {
 pub(super) struct Cut {
     /// The first position that is left out.
     pub(super) position: CommandPosition,
-    /// The application's cookie in the last change of members before it.
+    /// The application's cookie in the last change of members before the cut.
     pub(super) cookie: Option<Bytes>,
     /// The number of requests that were left out only because the logs do not prove them to be chosen.
     pub(super) unproved: u64,
@@ -63,10 +64,10 @@ pub(super) struct Cut {
 const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
 
 impl LogsAfter {
-    /// Calls `keep` with each decree before the cut and its requests. A change of the members has none.
+    /// Calls `keep` with each decree before the cut and its requests. A change of the members has no requests.
     ///
     /// # Errors
-    /// The reason why the logs do not lead from the backup to the cut. What `keep` has got must not be used then.
+    /// The reason why the logs do not lead from the backup to the cut. The requests passed to `keep` must not be used then.
     pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
         let limit = self.last_needed(until)?;
         let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
@@ -87,7 +88,8 @@ impl LogsAfter {
             {
                 cut.position = at;
                 requests.truncate(at.index as usize);
-                // The batch may have had its time from a request that is left out, and the others were applied at that time.
+                // Preserve the time of the batch. It may come from a request that is left out, and the other requests were applied at that
+                // time.
                 requests.extend((time > 0).then(|| (self.timekeeping.alarm)(time)));
             }
             if let Some(members) = vote.reconfiguration() {
@@ -131,7 +133,7 @@ impl LogsAfter {
         }
     }
 
-    /// Why the directory has more than the logs have shown.
+    /// The reason, if any, why a part of the directory's history could not be read from the logs.
     fn problem(&self, end: &ChosenEnd) -> Option<String> {
         journal_problem(&*self.disk, &self.dir).or_else(|| end.problem.clone())
     }
@@ -146,7 +148,7 @@ impl LogsAfter {
         )
     }
 
-    /// Without a cut, nothing may be left out that the operator has not chosen to give up.
+    /// Fails unless the logs were read to their end and reach the backup. Only the operator may give up requests, by naming a cut.
     fn require_whole(&self, end: &ChosenEnd) -> Result<(), String> {
         match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
             (Some(problem), _) => Err(format!(

@@ -1,5 +1,5 @@
-//! Looks for evidence that a backup and some logs belong to different histories. A backup does not name its set, so the decrees
-//! around it have to tell.
+//! Looks for evidence that a backup and some logs belong to different histories. A backup does not name its set, so the decrees around it
+//! are the only evidence.
 
 use super::chosen::read_chosen;
 use super::cut::LogsAfter;
@@ -7,12 +7,13 @@ use crate::format::CheckpointHeader;
 use crate::types::{Ballot, Decree};
 use crate::wire::Vote;
 
-/// What contradicts a common history. `names` are those of the log files. Votes that the logs do not prove are no evidence.
+/// Returns evidence that the backup and the logs have different histories. `names` are the decrees in the names of the log files. Only
+/// votes that are known to be chosen count as evidence.
 pub(super) fn contradiction(backup: &CheckpointHeader, logs: &LogsAfter, names: &[Decree]) -> Option<String> {
     up_to_backup(backup, logs, names).or_else(|| after_backup(backup, logs))
 }
 
-/// A tool has made the header of a state on disk, with a vote that nobody has proposed.
+/// Whether a tool may have made this header, as for the backup of a state on disk. No primary has proposed the next vote of such a header.
 fn may_be_made(backup: &CheckpointHeader) -> bool {
     backup.configuration.as_ref().is_some_and(|configuration| configuration.initial_decree == backup.executed)
         && backup.next_vote.ballot().id == 1
@@ -37,7 +38,8 @@ fn up_to_backup(backup: &CheckpointHeader, logs: &LogsAfter, names: &[Decree]) -
     if logs.time.is_some_and(|saved| time > saved || (time < saved && after == Decree::ZERO)) {
         return Some(format!("they have another time at decree {decree}"));
     }
-    // A primary that has proposed both decrees was the first to propose the second one. No earlier primary can continue that.
+    // If one primary proposed both of the last two decrees, it was the first to propose the last decree. The next vote then cannot come
+    // from an earlier primary.
     let is_overtaken = |next: &&Vote| ballots[0] == ballots[1] && next.ballot() < ballots[1];
     proposed_next(backup).filter(is_overtaken).map(|next| other_primary(next, ballots[1]))
 }
@@ -53,7 +55,7 @@ fn after_backup(backup: &CheckpointHeader, logs: &LogsAfter) -> Option<String> {
     if found != number && !(may_be_made(backup) && found.checked_sub(1) == Some(number)) {
         return Some(format!("decree {} has configuration {found} there, not {number}", first.decree()));
     }
-    // A restore drops a change, so the logs of a set that began with this backup have another vote in its place.
+    // A restore drops a pending change of the members, so the logs of a set that began with this backup have another vote in its place.
     let next = proposed_next(backup).filter(|next| next.reconfiguration().is_none())?;
     // A primary proposes one vote for each decree [PROTO-6]. The link of a vote covers all votes before it.
     if first.ballot() == next.ballot() && !first.same_proposal(next) {

@@ -1,4 +1,5 @@
-//! All that the tools decide and write, on any [`Disk`]. The command line adds arguments, output, randomness and the time.
+//! The logic and the file operations of the operator's tools, on any [`Disk`]. The command line adds arguments, output, randomness and the
+//! time.
 //!
 //! If the power fails within a tool, each of its results is complete, or another run of the tool completes it.
 
@@ -57,7 +58,7 @@ pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -
 /// `rsl vouch`: [vouches](crate::vouch) for a directory whose replica waits because it is empty, or has lost data or its identity.
 ///
 /// # Errors
-/// When the directory does not wait, or the disk fails.
+/// When the replica has no reason to wait, or the disk fails.
 pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let listing = Listing::read(disk, directory)?;
     if listing.logs.is_empty() {

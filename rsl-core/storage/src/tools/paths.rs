@@ -1,4 +1,4 @@
-//! Where the tools may write: below the directory that they were given, and over no file of a replica.
+//! Where the tools may write: below the directory that they were given, and never over a file of a replica.
 
 use std::path::{Path, PathBuf};
 
@@ -10,8 +10,8 @@ use crate::{CheckpointReader, DirEntry, DirectoryError, Disk, data_directory};
 const ENDINGS: [&str; 12] =
     ["codex", "copied", "dat", "lock", "log", "new", "ours", "owner", "signed", "sock", "tmp", "txt"];
 
-/// The directory that a tool makes for a member below `into`. A start takes an id such as `../x` literally, as the legacy library
-/// does, but a tool does not follow it.
+/// The directory that a tool makes for a member below `into`. A replica takes an id such as `../x` literally, as the legacy library does,
+/// but a tool rejects such an id.
 ///
 /// # Errors
 /// When the id does not name a directory below `into`.
@@ -28,8 +28,8 @@ pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, Direct
     data_directory(into, member, true)
 }
 
-/// Whether `path` is a file of a replica, of a journal or of a store beside a member directory, or has a name that a replica would
-/// take for its own. An earlier backup among those files is none.
+/// Whether `path` is a file of a replica, of a journal or of a store beside a member directory, or has a name that a replica would take for
+/// its own. An earlier backup among those files does not count.
 pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return false };
     let name = name.to_string_lossy().to_lowercase();

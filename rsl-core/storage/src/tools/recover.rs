@@ -37,10 +37,10 @@ pub fn examine_survivor(
 /// Why no directory is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoChoice {
-    /// Their histories cannot be compared.
+    /// The histories of the directories cannot be compared.
     #[error("the directories belong to different sets, {0} and {1}")]
     DifferentSets(SetId, SetId),
-    /// There is none.
+    /// No directory is usable.
     #[error("no directory can be used: restore a backup (see docs/RECOVERY.md#all-members-are-gone)")]
     NoSurvivor,
 }
@@ -48,7 +48,7 @@ pub enum NoChoice {
 /// Chooses the directory that the new set continues from.
 ///
 /// # Errors
-/// When there is none, or they belong to different sets.
+/// When there is no survivor, or the survivors belong to different sets.
 pub fn choose_survivor<'a>(disk: &dyn Disk, survivors: &'a [Survivor]) -> Result<&'a Survivor, NoChoice> {
     let set_of = |survivor: &Survivor| Some(read_lineage(disk, survivor.path()).ok().flatten()?.set);
     let sets: Vec<SetId> = survivors.iter().filter_map(set_of).collect();

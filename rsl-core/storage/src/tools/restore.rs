@@ -30,7 +30,7 @@ pub enum BackupError {
     /// The directory has files of a replica already.
     #[error("{} is not empty: a backup is restored to a new directory", .0.display())]
     NotEmpty(PathBuf),
-    /// The id is no name for a directory.
+    /// The member id is not a valid directory name.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The backup is damaged, or the members cannot be used.
@@ -39,7 +39,7 @@ pub enum BackupError {
     /// The logs do not lead from the backup to the cut.
     #[error("{}: {reason}", path.display())]
     Logs {
-        /// Their directory.
+        /// The directory of the logs.
         path: PathBuf,
         /// What is wrong, and what to do.
         reason: String,
@@ -87,8 +87,8 @@ pub fn restore_directory(
     restore_with_token(disk, backup, own, members, "").map(drop)
 }
 
-/// Makes the data directory `own` of a member of a new set, and returns the identity of that set. It follows from the backup, the
-/// ids of the members and the token. So each machine can restore its own directory, and no other set is taken for this one [V7-45].
+/// Makes the data directory `own` of a member of a new set, and returns the identity of that set. The identity is derived from the backup,
+/// the ids of the members and the token. So each machine can restore its own directory, and no other set is mistaken for this one [V7-45].
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -104,7 +104,8 @@ pub fn restore_with_token(
     create_directories(&**disk, own).map_err(failed(own))?;
     let next_vote = state.header().next_vote.encoded();
     let set = SetId::derived(sum, checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes));
-    // The root of a volume has the first entry. An interrupted run leaves the others, which are overwritten unless they may be the backup.
+    // Tolerate `lost+found`, which the root of a volume has, and the files that an interrupted restore leaves. These files are overwritten,
+    // so none of them may be the backup.
     let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
     let is_tolerated = |entry: &str| {
         let is_left = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)

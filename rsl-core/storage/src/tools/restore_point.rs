@@ -1,8 +1,8 @@
 //! `rsl restore --logs`: makes the directory of a member of a new set from a backup and the logs after it.
 //!
-//! A tool cannot execute the application. So the directory gets the backup as its checkpoint, and a new log: the chosen requests up to
-//! the cut at their old positions, and then a decided change to the new members. The change proves the last of these decrees, and begins
-//! a configuration in which nobody has voted.
+//! A tool cannot execute the application. So the directory gets the backup as its checkpoint, and a new log: the chosen requests up to the
+//! cut at their old positions, and then a decided change to the new members. The change shows that the last of these decrees is chosen, and
+//! begins a configuration in which nobody has voted.
 
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ const PIECE: usize = 1 << 20;
 /// A backup, and the logs that lead from it to a cut. All directories that are made from it have the same history, also while the
 /// logs grow.
 pub struct RestorePoint {
-    /// It stays open, because a newer backup may take its name.
+    /// The backup file stays open, because a newer backup may take its name.
     backup: Arc<dyn DiskFile>,
     backup_path: PathBuf,
     header: CheckpointHeader,
@@ -44,7 +44,7 @@ pub struct RestorePoint {
     cut: Cut,
     /// The commands before the cut that the old set has skipped.
     repairs: Repairs,
-    /// The requests of the decree after the backup, unless the cut is before it.
+    /// The requests of the decree after the backup, unless the cut is before that decree.
     first: Option<Vec<Bytes>>,
     /// The checksums of the state, and of the requests that are kept.
     state: u64,
@@ -54,11 +54,11 @@ pub struct RestorePoint {
 /// The member of a new set that gets a directory.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMember<'a> {
-    /// Its id, which is among the members.
+    /// The id of the member. It must be in `members`.
     pub id: MemberId,
     /// All members.
     pub members: &'a MemberSet,
-    /// Tells the set from an earlier one with the same history and member ids.
+    /// Distinguishes the set from an earlier set with the same history and member ids.
     pub token: &'a str,
     /// The identity of its directory.
     pub directory: DirectoryId,
@@ -108,7 +108,7 @@ impl RestorePoint {
             });
         }
         let mut repairs = repairs.before(cut.position);
-        // The backup knows the earlier ones. Members may have kept different numbers of those.
+        // The backup already reflects the earlier skips. Drop them, because members may have kept different numbers of them.
         repairs.skips.retain(|skip| skip.decree > header.executed);
         Ok(RestorePoint {
             backup: file,
@@ -169,7 +169,7 @@ impl RestorePoint {
         let node = member.members.get(member.id).ok_or_else(stranger)?;
         let mut header = changed_header(&self.header, None, member.members.clone())?;
         let votes = NewVotes::after(&header);
-        // The checkpoint has the first vote of the log as its next one.
+        // The next vote of the checkpoint is the first vote of the new log.
         let first = match self.first.clone() {
             Some(requests) => votes.with_requests(header.executed.next(), requests),
             None => votes.change(header.executed.next(), member.members),
@@ -182,8 +182,8 @@ impl RestorePoint {
         if !self.is_free(own, &unfinished).map_err(failed(own))? {
             return Err(BackupError::NotEmpty(own.to_owned()));
         }
-        // Each step is durable before the next. The unfinished checkpoint tells another run that the files are ours. The log precedes
-        // the identity, because no replica starts on it before the checkpoint has its name.
+        // Each step is durable before the next. The unfinished checkpoint tells a repeated restore that it may overwrite the files. The log
+        // precedes the identity, because no replica starts from the log before the checkpoint has its name.
         self.write_state(header, &unfinished)
             .and_then(|()| disk.sync_dir(own))
             .map_err(failed(&unfinished))?;
@@ -195,14 +195,15 @@ impl RestorePoint {
         let set = self.set_id(&member);
         let identity =
             Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-        // It notes no fork, so that a start refuses every store of the old set [V7-45].
+        // The record names no fork, so that the replica refuses every store of the old set [V7-45].
         let record = Lineage { set, forks: Vec::new() }.record(identity.claiming(identity.claim, member.now));
         directory.write_record(&record).map_err(failed(own))?;
         publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
         Ok(set)
     }
 
-    /// It covers requests, not votes, because the logs of two members may have one decree under different ballots [V7-45].
+    /// Derives the identity of the new set. The checksum covers requests, not votes, because the logs of two members may have one decree
+    /// under different ballots [V7-45].
     fn set_id(&self, member: &NewMember<'_>) -> SetId {
         let CommandPosition { decree, index } = self.cut();
         let log = [self.requests, decree.0, index.into()].map(u64::to_le_bytes);
@@ -212,7 +213,7 @@ impl RestorePoint {
         SetId::derived(self.state, checksum_of_ids(&bytes, &member.members.nodes))
     }
 
-    /// Whether `own` is empty, or has only what an interrupted run has left.
+    /// Whether `own` is empty, or has only what an interrupted restore has left.
     fn is_free(&self, own: &Path, unfinished: &Path) -> io::Result<bool> {
         let listing = Listing::read(&*self.logs.disk, own)?;
         let has_begun = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name))
@@ -233,7 +234,7 @@ impl RestorePoint {
         file.finish()
     }
 
-    /// Writes the log durably, and reads it as a start would.
+    /// Writes the log durably, and reads it as a starting replica would.
     fn write_log(&self, own: &Path, votes: &NewVotes, members: &MemberSet) -> Result<(), BackupError> {
         let (disk, path) = (&self.logs.disk, own.join(self.log_name()));
         let mut log = NewLog::create(&**disk, &path).map_err(failed(&path))?;
@@ -294,7 +295,7 @@ fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
     }
 }
 
-/// The header of all votes of a new log. They have one ballot and no links, so each proves that the one before is chosen [STOR-60].
+/// The header of all votes of a new log. They have one ballot and no links, so each vote shows that the previous vote is chosen [STOR-60].
 struct NewVotes(Header);
 
 impl NewVotes {
@@ -303,7 +304,7 @@ impl NewVotes {
         // The order of the members may differ between the machines.
         let ids = configuration.members.nodes.iter().map(|node| node.id);
         let owner = ids.min_by(|one, other| one.as_bytes().cmp(other.as_bytes())).unwrap_or(MemberId::EMPTY);
-        // A start would take a checkpoint with ballot 1 for one that an operator has made [V7-48].
+        // A starting replica would mistake a checkpoint with ballot 1 for one that an operator has made [V7-48].
         let ballot = Ballot::new(checkpoint.next_vote.ballot().id.saturating_add(2), owner);
         NewVotes(Header::new(checkpoint.version, owner, Decree::ZERO, configuration.number, ballot))
     }

@@ -1,5 +1,5 @@
-//! `rsl skip`: orders a member to skip a command that ends its application. The members carry that out together, and only if none of
-//! them has applied the command.
+//! `rsl skip`: orders a member to skip a command that crashes its application. The members skip the command together, and only if none of
+//! them has applied it.
 
 use std::io;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<(Directory, Repairs)> {
     Ok((directory, read_repairs(&**disk, path)?))
 }
 
-/// Orders the stopped member of this directory to skip a command. It will not wait for the members `without`.
+/// Orders the stopped member of this directory to skip a command. The member will not wait for the members in `without`.
 ///
 /// # Errors
 /// When the member runs, or the directory does not show that it has never applied the command.
