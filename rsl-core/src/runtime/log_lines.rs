@@ -123,7 +123,7 @@ fn run<T>(lines: &Receiver<(T, u64)>, progress: &Progress, mut write: impl FnMut
                 progress.hangs.store(false, Ordering::Relaxed);
                 progress.changed.notify_all();
             }
-            Err(RecvTimeoutError::Timeout) => write(LogWork::Idle),
+            Err(RecvTimeoutError::Timeout) => drop(catch_unwind(AssertUnwindSafe(|| write(LogWork::Idle)))),
             Err(RecvTimeoutError::Disconnected) => return,
         }
     }

@@ -29,7 +29,8 @@ impl Session {
     /// For a connection to `server`. `None`: without TLS.
     pub(crate) fn client(tls: &Tls, server: SocketAddrV4) -> io::Result<Option<Session>> {
         tls.resume_watching();
-        let Mode::Tls { client, .. } = &*tls.mode() else { return plain_or_refused(tls) };
+        let mode = tls.mode();
+        let Mode::Tls { client, .. } = &*mode else { return plain_or_refused(&mode) };
         // Use the IP address as the server name: no name is sent, and none is checked [TLS-14].
         let name = ServerName::from(crate::address::real_ip(*server.ip()));
         let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
@@ -39,7 +40,8 @@ impl Session {
     /// For an accepted connection. `None`: without TLS.
     pub(crate) fn server(tls: &Tls) -> io::Result<Option<Session>> {
         tls.resume_watching();
-        let Mode::Tls { server, .. } = &*tls.mode() else { return plain_or_refused(tls) };
+        let mode = tls.mode();
+        let Mode::Tls { server, .. } = &*mode else { return plain_or_refused(&mode) };
         let session = ServerConnection::new(Arc::clone(server)).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into())))
     }
@@ -165,8 +167,9 @@ impl Session {
     }
 }
 
-fn plain_or_refused(tls: &Tls) -> io::Result<Option<Session>> {
-    if tls.is_refusing() {
+/// Takes the mode that the caller has read. A second reading could find that TLS has just become usable, and so refuse nothing.
+fn plain_or_refused(mode: &Mode) -> io::Result<Option<Session>> {
+    if !matches!(mode, Mode::Plain) {
         let reason =
             "TLS was asked for and cannot be had: no connection is made until the settings are corrected";
         return Err(io::Error::new(ErrorKind::PermissionDenied, reason));

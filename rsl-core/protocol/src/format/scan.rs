@@ -230,8 +230,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     }
 
     /// Calls `each` for every complete record that starts at a page boundary from `offset` on, with its offset,
-    /// whatever is between them. A record that extends beyond the end of the file ends the search, unless its
-    /// length field is damaged.
+    /// whatever is between them.
     ///
     /// # Errors
     /// Those of the device.
