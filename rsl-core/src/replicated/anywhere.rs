@@ -52,21 +52,21 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let (machine, begun, until) = (&self.0.machine, Instant::now(), timer::deadline(timeout));
+        let machine = &self.0.machine;
+        let begun = Instant::now();
+        let until = timer::deadline_after(begun, timeout);
         let _share = self.share([command])?;
         let request = self.request(kind, command, Some(until)).await?;
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
         loop {
-            let (call, run) =
-                (machine.calls.begin_until(until + REFUSAL_TIMEOUT), machine.progress.borrow().run);
-            let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
+            let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
             // A replica that is restoring its state would hold the request until the restore ends. The call could then not report
             // `NotTaken`.
-            let is_restoring = self.0.replica.shared().is_starting();
-            let submitted = if is_restoring || machine.is_closing() {
-                Err(Refused::ShuttingDown)
-            } else {
-                self.0.replica.forward(request.clone(), cookie, left)
+            let submitted = match self.0.replica.shared() {
+                run if run.is_running() && !machine.is_closing() => {
+                    run.forward_until(request.clone(), cookie_of(call.number()), until)
+                }
+                _ => Err(Refused::ShuttingDown),
             };
             let (failure, error) = match submitted {
                 Ok(()) => match call
@@ -82,12 +82,9 @@ impl<A: Replicable> Replicated<A> {
                 // The replica restarts in place.
                 Err(Refused::ShuttingDown) if !self.is_ending() => {
                     call.withdraw();
-                    let mut progress = self.progress();
-                    let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);
-                    let poll_at =
-                        if is_restoring { until.min(Instant::now() + RESTORE_POLL_INTERVAL) } else { until };
+                    let poll_at = until.min(Instant::now() + RESTORE_POLL_INTERVAL);
                     // This rare wait is boxed. Otherwise it would enlarge the future of every call, which wastes processor cache.
-                    Box::pin(before(poll_at, next_run)).await;
+                    Box::pin(before(poll_at, std::future::pending::<()>())).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }
                 Err(refused) => {

@@ -15,7 +15,7 @@ use crate::node::RequestQueue;
 pub struct Budget {
     taken: AtomicU64,
     limit: u64,
-    longest_command: u64,
+    pub(super) longest_command: u64,
 }
 
 /// The bytes that one call has reserved. Dropping the share returns them to the budget.
@@ -24,6 +24,7 @@ pub struct Budget {
 pub(super) struct Share<'a>(&'a Budget, u64);
 
 impl Drop for Share<'_> {
+    #[inline]
     fn drop(&mut self) {
         self.0.taken.fetch_sub(self.1, Ordering::Relaxed);
     }
@@ -34,8 +35,13 @@ struct Length(u64, u64);
 
 impl Write for Length {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0 += bytes.len() as u64;
-        if self.0 > self.1 { Err(too_large()) } else { Ok(bytes.len()) }
+        if self.0 > self.1 { Err(too_large()) } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {

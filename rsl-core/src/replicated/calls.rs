@@ -109,7 +109,8 @@ impl<T> Calls<T> {
 
     /// Ends calls with these answers, and wakes their callers.
     pub(super) fn end(&self, answers: impl IntoIterator<Item = (usize, T)>) {
-        let mut callers = Vec::new();
+        let answers = answers.into_iter();
+        let mut callers = Vec::with_capacity(answers.size_hint().0);
         let mut table = self.0.lock();
         let calls = &mut table.calls;
         for (number, answer) in answers {

@@ -31,20 +31,20 @@ impl<A: Replicable> Replicated<A> {
 
     /// The request for a command, or the reason why the command has to wait.
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
-        let shared = self.0.replica.shared();
-        let clocks = || (wall_time(), shared.clock.now());
-        match self.0.machine.core.admit((A::version_for(command), kind), &shared.service, clocks) {
-            Ok((kind, time)) => encode(
-                kind,
-                time,
-                command,
-                shared.request_queue.longest_request(),
-                !self.0.machine.core.has_versions(),
-            )
+        let core = &self.0.machine.core;
+        let needs = A::version_for(command);
+        let (kind, time) = if core.admits_as_it_is(needs, kind) {
+            (kind, None)
+        } else {
+            let shared = self.0.replica.shared();
+            match core.admit((needs, kind), &shared.service, || (wall_time(), shared.clock.now())) {
+                Ok(admitted) => admitted,
+                Err(why) => return Ok(Err(why)),
+            }
+        };
+        encode(kind, time, command, self.0.budget.longest_command, !core.has_versions())
             .map(Ok)
-            .map_err(WriteError::Invalid),
-            Err(why) => Ok(Err(why)),
-        }
+            .map_err(WriteError::Invalid)
     }
 
     /// Builds the request for a command, and waits if that is not possible yet. A write at any member passes its deadline as `until`. Other

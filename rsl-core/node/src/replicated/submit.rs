@@ -80,6 +80,12 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
+    /// Whether [`admit`](Self::admit) would pass a command unchanged and without a time. This is the usual case, and needs no lock.
+    #[inline]
+    pub fn admits_as_it_is(&self, needs: u32, kind: Kind) -> bool {
+        needs <= self.version() && !self.keeps_time() && !matches!(kind, Kind::Keyed(_))
+    }
+
     /// Checks that a command may enter the log. `needs` is the version of the set that the command requires. Returns the kind and the time
     /// for its request. `clocks` reads the wall clock, and the node's monotonic clock.
     ///
@@ -101,7 +107,7 @@ impl<A: Application> Core<A> {
         } else if has_key && !service.knows_keys.load(Ordering::Acquire) && !self.clients().keys.is_on() {
             // The first key in the log enables keys for the set, and stops any member that cannot read them [V7-62].
             return Err(TooEarly::Keys { may_come: !service.lacks_keys.load(Ordering::Acquire) });
-        } else if !self.keeps_time() && !has_key {
+        } else if self.admits_as_it_is(needs, kind) {
             return Ok((kind, None));
         }
         let (own, now) = clocks();

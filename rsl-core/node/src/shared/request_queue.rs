@@ -21,6 +21,8 @@ use crate::wire::member_set_size;
 
 /// The assumed overhead of a queued request. It makes the limit also hold for very many tiny requests.
 const OVERHEAD: u64 = 64;
+/// The most requests for which an empty queue keeps room.
+const MAX_RESERVED: usize = 1024;
 /// The size of a vote without cookie and request: header, cookie length, two flags, request length. This is the size
 /// in version 6, the largest.
 const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 4 + 2 + 4;
@@ -89,6 +91,14 @@ pub(crate) struct Taken {
     pub(crate) since: Option<Instant>,
 }
 
+/// Takes a batch, and leaves room for a next one of the same length, so that the submitters need not grow the list under the lock.
+fn take_and_reserve<T>(batch: &mut Vec<T>) -> Vec<T> {
+    if batch.is_empty() {
+        return Vec::new();
+    }
+    std::mem::replace(batch, Vec::with_capacity(batch.len().min(MAX_RESERVED).next_power_of_two()))
+}
+
 impl State {
     fn count(&self) -> usize {
         self.requests.len() + self.forwards.len()
@@ -99,7 +109,7 @@ impl State {
         self.since = None;
         let mut commands = std::mem::take(&mut self.waiting);
         if !self.requests.is_empty() {
-            commands.push(Command::Replicate(std::mem::take(&mut self.requests)));
+            commands.push(Command::Replicate(take_and_reserve(&mut self.requests)));
         }
         commands
     }
@@ -290,7 +300,7 @@ impl RequestQueue {
     /// Returns everything accepted since the last call, in order.
     pub(crate) fn take(&self) -> Taken {
         let mut state = self.state.lock();
-        Taken { since: state.since, commands: state.take(), forwards: std::mem::take(&mut state.forwards) }
+        Taken { since: state.since, commands: state.take(), forwards: take_and_reserve(&mut state.forwards) }
     }
 
     /// Sets the number of waiting requests at which submitters wake the loop. Returns how many requests wait; if

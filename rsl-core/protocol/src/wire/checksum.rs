@@ -53,13 +53,15 @@ static POWERS: [u64; 64] = {
 /// Up to this length, a table is faster than setting up the vector instructions. Packet headers and typical answers are that short.
 const SHORT: usize = 24;
 
-/// The product of each lowest byte of the register and x^8.
-static BYTES: [u64; 256] = {
-    let mut products = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        products[byte] = multiply(byte as u64, POWERS[0]);
-        byte += 1;
+/// Row `k` holds the register that each byte leaves when `k` zeroes follow it. The eight look-ups for a word do not wait for each other.
+static BYTES: [[u64; 256]; 8] = {
+    let mut products = [[0; 256]; 8];
+    let mut at = 0;
+    while at < 8 * 256 {
+        let (row, byte) = (at / 256, at % 256);
+        let before = if row == 0 { byte as u64 } else { products[row - 1][byte] };
+        products[row][byte] = multiply(before, POWERS[0]);
+        at += 1;
     }
     products
 };
@@ -81,9 +83,15 @@ const fn multiply(a: u64, mut b: u64) -> u64 {
 /// The register after `bytes` when it starts as `register`.
 fn advance(register: u64, bytes: &[u8]) -> u64 {
     if bytes.len() <= SHORT {
-        let step =
-            |register: u64, byte: &u8| BYTES[usize::from(register.to_le_bytes()[0] ^ byte)] ^ register >> 8;
-        return bytes.iter().fold(register, step);
+        let add_word = |register: u64, word: &[u8; 8]| {
+            let last_first = (register ^ u64::from_le_bytes(*word)).to_be_bytes();
+            BYTES.iter().zip(last_first).fold(0, |sum, (row, byte)| sum ^ row[usize::from(byte)])
+        };
+        let add_byte = |register: u64, byte: &u8| {
+            BYTES[0][usize::from(register.to_le_bytes()[0] ^ byte)] ^ register >> 8
+        };
+        let (words, rest) = bytes.as_chunks();
+        return rest.iter().fold(words.iter().fold(register, add_word), add_byte);
     }
     let mut parameters = *PARAMETERS;
     parameters.init = register;

@@ -1,12 +1,29 @@
 //! Calls that work on any member. Where possible, they involve only the local replica.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::handle::Replica;
+use super::timer;
 use crate::engine::{RequestToken, Write};
-use crate::replica::shared::{Cookie, Refused};
+use crate::replica::shared::{Cookie, Refused, Shared};
+
+impl Shared {
+    /// Queues a request for the primary, and wakes the loop if it waits for that.
+    pub(crate) fn forward_until(
+        &self,
+        payload: Bytes,
+        cookie: Cookie,
+        until: Instant,
+    ) -> Result<(), Refused> {
+        self.forward(Write { payload, token: RequestToken(cookie.0), until: self.clock.at(until) })?;
+        if self.request_queue.is_due() {
+            self.mailbox.wake();
+        }
+        Ok(())
+    }
+}
 
 impl Replica {
     /// Submits a request on any member. It goes to the primary over the set's own connections, and waits through elections for up
@@ -34,12 +51,7 @@ impl Replica {
         if !shared.takes_reads() {
             return Err(Refused::ShuttingDown);
         }
-        let until = shared.clock.now() + timeout;
-        shared.forward(Write { payload: request.into(), token: RequestToken(cookie.0), until })?;
-        if shared.request_queue.is_due() {
-            shared.mailbox.wake();
-        }
-        Ok(())
+        shared.forward_until(request.into(), cookie, timer::deadline(timeout))
     }
 
     /// Whether the local state is known to contain everything that was answered before this call, without asking anybody. That needs

@@ -17,7 +17,12 @@ struct Pending {
 
 /// The deadline of a timeout that begins now. The timeout is capped at about 136 years.
 pub(crate) fn deadline(timeout: Duration) -> Instant {
-    Instant::now() + timeout.min(Duration::from_secs(u32::MAX.into()))
+    deadline_after(Instant::now(), timeout)
+}
+
+/// Like [`deadline`], for a timeout that begins at `begun`.
+pub(crate) fn deadline_after(begun: Instant, timeout: Duration) -> Instant {
+    begun + timeout.min(Duration::from_secs(u32::MAX.into()))
 }
 
 /// A scheduled action. Dropping the timer cancels the action.

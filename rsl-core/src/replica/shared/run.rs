@@ -34,7 +34,12 @@ impl Clock {
     }
 
     pub(crate) fn now(&self) -> Instant {
-        Instant(0) + (Self::BEFORE + self.0.elapsed())
+        self.at(std::time::Instant::now())
+    }
+
+    /// This clock's value at a moment of the system's clock.
+    pub(crate) fn at(&self, moment: std::time::Instant) -> Instant {
+        Instant(0) + (Self::BEFORE + moment.saturating_duration_since(self.0))
     }
 
     /// The time until `at`.
