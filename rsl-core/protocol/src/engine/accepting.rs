@@ -97,7 +97,7 @@ impl Engine {
     }
 
     /// Whether the replica has to wait for its log before it accepts or proposes another vote. Otherwise the waiting records would fill the
-    /// memory, or a due checkpoint would never start, because it needs the vote that follows its state to be durable [XFER-34].
+    /// memory, or a due checkpoint would never start, because the vote after the checkpoint's decree has to be durable first [XFER-34].
     pub(super) fn has_log_backlog(&self) -> bool {
         self.cx.log.pending_len() > self.cx.settings.max_cache_len
             || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
@@ -152,9 +152,9 @@ impl Engine {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // If the candidate is not ahead of this replica, it has found a majority without the member that this replica fetches from. So
-            // this replica abandons the transfer. If the members waited for a silent source one after another, no majority would ever be
-            // free to elect a primary [XFER-53].
+            // A candidate that is not ahead of this replica has found a majority without the source of this replica's transfer. That source
+            // is not needed, so this replica abandons the transfer. If each member in turn waited for a silent source, no majority would
+            // ever be free to elect a primary [XFER-53].
             let is_level = position.decree <= decree && position.ballot > self.cx.promised;
             if is_level
                 && !self.must_relearn()
@@ -218,8 +218,8 @@ impl Engine {
         if position.decree <= self.cx.accepted.decree() && position.ballot <= self.cx.promised {
             return;
         }
-        // The first refusal of a member is enough to step down or to raise the promise. After a refusal that
-        // proved wrong, the engine ignores that member as long as a majority answers [HARD-391].
+        // A member's first refusal makes this replica step down or raise its promise. If that refusal turns out to be wrong, the engine
+        // ignores the member's further refusals as long as a majority answers [HARD-391].
         if self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal) {
             if matches!(self.cx.role, Role::Primary | Role::Preparing) {
                 self.on_objection(header.member, claim);
@@ -289,8 +289,8 @@ impl Engine {
         let mut seq = self.append(Record::Vote(vote.clone()), new_log);
         if replaces_values(&self.cx, &vote) {
             RareBranch::ValuesReplaced.reached();
-            // Only this record says that the replaced votes in the log are void. It is written twice, so that it
-            // survives the loss of a page [V7-21].
+            // This record is the only evidence that the votes which it replaces are invalid. It is written twice, so that it survives the
+            // loss of a disk page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
         self.membership.note_defunct(
@@ -375,8 +375,9 @@ impl Engine {
         }
     }
 
-    /// Passes the votes of a secondary that its primary has reported as chosen. A vote that ends a configuration or a leadership does not
-    /// pass here. The newest vote also waits while a checkpoint is due, because the checkpoint needs the vote that follows the saved state.
+    /// At a secondary, passes (commits) the votes that the primary has reported as chosen. A vote that ends a configuration or a leadership
+    /// does not pass here. The newest vote also waits while a checkpoint is due, because the checkpoint needs the vote that follows the
+    /// saved state.
     pub(super) fn pass_chosen(&mut self) {
         let position = self.cx.accepted.position();
         let Some(chosen) = self.window.chosen_under(position.ballot) else {

@@ -276,9 +276,8 @@ impl Acceptor {
     }
 }
 
-/// Whether a primary may outbid the member that refuses from this position: the member is not ahead, so only its
-/// promise is in the way. A promise far above this replica's is not outbid, because that could use up the ballot
-/// numbers.
+/// Whether a primary may overcome this refusal by choosing a higher ballot. The refusing member must not be ahead in the log. Its promise
+/// must not be far above this replica's, because such jumps could use up the ballot numbers.
 pub(super) fn can_outbid(cx: &Context, refusal: Position) -> bool {
     refusal.decree <= cx.accepted.decree() && refusal.ballot.id <= cx.promised.id.saturating_add(HINT_MARGIN)
 }

@@ -249,8 +249,8 @@ impl Checkpointing {
         self.is_aside = true;
     }
 
-    /// Records whether a heartbeat gives this replica the turn to save. Returns whether this replica is saving a checkpoint, or would if it
-    /// were its turn.
+    /// Records whether the primary's heartbeat allows this replica to save a checkpoint. Returns whether this replica is saving one, or is
+    /// waiting for permission.
     pub(super) fn on_turn_to_save(&mut self, cx: &Context, has_turn: bool) -> bool {
         let gives_back = std::mem::take(&mut self.gives_turn_back);
         self.has_turn = has_turn && !gives_back;
@@ -259,16 +259,17 @@ impl Checkpointing {
         if is_inside_save || cx.execution_is_idle() || cx.executed != self.progress.0 {
             self.progress = (cx.executed, cx.now);
         }
-        // A member whose application hangs would keep the turn to save for ever, and no member could delete its logs.
+        // A member whose application hangs would keep its turn to save a checkpoint for ever, and no member could delete its logs.
         let hangs = cx.now.since(self.progress.1) >= STALL_TIMEOUT;
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
-    /// Whether a save has to wait until the primary gives this member its turn. Without a primary no member begins a save, so that some
+    /// Whether a save has to wait until the primary allows this member to save. Without a primary no member begins a save, so that some
     /// member can start an election. A checkpoint that a request asked for does not wait, because it is taken at that request's decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
-        // The first checkpoint does not wait, because an election may be impossible until a new member has copied it.
+        // The first checkpoint does not wait for the primary's permission, because an election may be impossible until a new member has
+        // copied it.
         let is_first = !self.exists() && self.ordered.is_some() && cx.role != Role::Secondary;
         let is_free = cx.role == Role::Primary
             || is_first
@@ -305,7 +306,7 @@ impl Checkpointing {
     }
 
     /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint. The checkpoint is postponed only if
-    /// the disk has room for it and for a longer log [V7-64].
+    /// the disk has room for a checkpoint and for a longer log [V7-64].
     fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
         let (decree, size) = self.current();
         cx.settings.spaces_checkpoints
@@ -352,8 +353,8 @@ impl Checkpointing {
             return;
         }
         let wanted = self.wanted_save(cx.now);
-        // The application has to continue before it can save a later state. If a save of this very decree was ordered while the
-        // application's request was on its way, the application has continued already.
+        // Release the paused application, because it has to continue before it can save a later state. If a save of the held decree was
+        // ordered before the application's own request arrived, the application has already continued.
         let is_over = |held: &mut Decree| wanted.is_none_or(|at| at > *held) || self.saving.contains(held);
         if let Some(decree) = self.held_at.take_if(is_over) {
             out.apply(Apply::Release { decree });
@@ -397,8 +398,7 @@ impl Checkpointing {
             && !self.waits_for_turn(cx, subscription)
     }
 
-    /// A checkpoint is due and the vote after its state is accepted, but the log is not durable up to that
-    /// vote.
+    /// A checkpoint is due and the vote that follows the checkpoint's decree is accepted, but the log is not durable up to that vote.
     pub(super) fn save_waits_for_log(&self, cx: &Context, subscription: &Subscription) -> bool {
         !cx.log.all_durable()
             && cx.accepted.decree() > self.state_to_save(cx)
@@ -432,7 +432,8 @@ impl Checkpointing {
     /// Ends the pause after a failed save, and runs the query timer (Tcp in the specification), on which a primary asks the others for a
     /// checkpoint to copy [PROTO-176].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
-        // The save may have to wait for something else. A deadline in the past would keep the loop busy until then.
+        // Clear an expired retry time. The save may still wait for something else, and a deadline in the past would make the event loop
+        // spin.
         self.retry_at.take_if(|at| *at <= cx.now);
         if !is_due(self.query_at, cx.now) {
             return;

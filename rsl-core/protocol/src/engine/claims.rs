@@ -106,7 +106,7 @@ impl Claims {
         self.objections.clear();
     }
 
-    /// Forgets objections to the previous role.
+    /// Forgets the reports that this replica was out of date in its previous role.
     pub(super) fn role_changed(&mut self) {
         self.objections.clear();
     }
@@ -191,15 +191,15 @@ impl Claims {
             "only a primary or candidate can be out of date"
         );
         let is_member = |other| cx.peers.contains_key(&other);
-        // The oldest objection decides how long a candidate waits.
+        // A full table keeps the oldest objection, because that objection determines how long a candidate waits.
         cx.settings.limits.make_room(&mut self.objections, member, is_member, |(since, _)| Reverse(*since));
         self.objections.entry(member).or_insert((cx.now, claim));
         let objecting = cx.voters().filter(|peer| self.objections.contains_key(peer)).count();
         cx.voting_peers - objecting < cx.others_needed()
     }
 
-    /// Whether there are objections, and no majority has answered this primary or candidate for a while. `proposed_at`
-    /// is the time of the oldest vote that a primary has in flight.
+    /// Whether a member has reported this primary or candidate as out of date, and no majority has answered for a while. `proposed_at` is
+    /// the time of the oldest vote that a primary has in flight.
     pub(super) fn objections_are_confirmed(&self, cx: &Context, proposed_at: Option<Instant>) -> bool {
         let first = self.objections.values().map(|(since, _)| *since).min();
         let asked_at = match cx.role {
@@ -215,7 +215,7 @@ impl Claims {
         asked_at.is_some_and(|at| cx.now.since(at) >= limit)
     }
 
-    /// A majority has accepted a vote that was proposed at `at`. This refutes all earlier objections.
+    /// A majority has accepted a vote that was proposed at `at`. This refutes all earlier reports that this primary is out of date.
     pub(super) fn refute_objections(&mut self, cx: &Context, out: &mut Emitter, at: Instant) {
         if self.objections.is_empty() {
             return;
@@ -226,7 +226,7 @@ impl Claims {
         let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
         for (member, (_, claim)) in refuted {
             match claim {
-                // The objection may be right all the same: the member can have promised a higher ballot.
+                // The member's refusal may still be correct, because the member may have promised a higher ballot.
                 Claim::Position(position) if can_outbid(cx, position) => continue,
                 Claim::Position(_) => {}
                 Claim::Configuration(_) | Claim::Defunct(_) | Claim::Checkpoint(_) => {

@@ -5,19 +5,19 @@ use super::core::Engine;
 use super::input::Event;
 use crate::wire::{Kind, Message};
 
-/// The steps that an event needs.
+/// How much of the engine's work an event needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// No step for now. The event has no effect by itself, and can wait a few milliseconds for another event.
+    /// The event needs no call of the engine yet. It has no effect by itself, and can wait a few milliseconds for another event.
     Bookkeeping,
-    /// The steps of [`Engine::handle_reads`].
+    /// The event needs only the work that [`Engine::handle_reads`] does.
     Reads,
-    /// All steps.
+    /// The event needs a full call of the engine.
     Everything,
 }
 
 impl Engine {
-    /// The steps that this event needs in the present state, while the [deadline](Self::deadline) is not reached.
+    /// How much of the engine's work this event needs in the present state, while the [deadline](Self::deadline) is not reached.
     #[must_use]
     pub fn concern(&self, event: &Event) -> Concern {
         let leads = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();
@@ -29,8 +29,8 @@ impl Engine {
             {
                 Concern::Everything
             }
-            // The outbox releases a secondary's acknowledgement without a turn, and a primary still waits for the other
-            // members.
+            // No call of the engine is needed: the outbox sends a secondary's acknowledgement by itself, and a primary still waits for the
+            // other members.
             Event::Appended { .. } if follows || self.proposer.awaits_acknowledgements(&self.cx) => {
                 Concern::Bookkeeping
             }
@@ -46,7 +46,7 @@ impl Engine {
             Event::Read(_) => Concern::Reads,
             Event::Message { message, .. } => match message.kind() {
                 Kind::ReadIndexQuery => Concern::Reads,
-                // The answer to a secondary may say that its newest vote is chosen.
+                // The primary's answer may tell a secondary that the secondary's newest vote is chosen.
                 Kind::ReadIndexResponse
                     if leads && message.header().configuration == self.cx.configuration.number =>
                 {

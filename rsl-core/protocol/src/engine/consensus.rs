@@ -24,7 +24,7 @@ pub trait Consensus: Sized + Send {
         Self::start(settings, disk, options, seed, now)
     }
 
-    /// Runs one turn, and adds all its results to `output`.
+    /// Handles the events and the due timers (one turn), and adds all its results to `output`.
     fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
         let inputs = events.into_iter().filter_map(|event| input_or_notice(event, |notice| self.notice(notice))).collect();
         self.step(now, inputs, output);
@@ -34,7 +34,7 @@ pub trait Consensus: Sized + Send {
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self;
     /// Handles the inputs and appends what the driver has to do to `effects`.
     fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>);
-    /// The latest time for the next turn; `None` if only an input requires one.
+    /// The latest time for the next call of the engine; `None` if only an input requires one.
     fn deadline(&self) -> Option<Instant>;
     /// The protocol version that the replica speaks.
     fn version(&self) -> ProtocolVersion;
@@ -63,7 +63,7 @@ pub trait Consensus: Sized + Send {
         core
     }
 
-    /// Handles an event that arrives between two turns.
+    /// Handles an event that arrives between two calls of the engine.
     fn notice(&mut self, notice: Notice<'_>) {
         match notice {
             Notice::Read(read) => self.begin_read(read),
@@ -86,7 +86,7 @@ pub trait Consensus: Sized + Send {
         }
     }
 
-    // Cores and drivers of earlier releases use these methods in place of `start`, `notice` and `step`.
+    // `Consensus` implementations and drivers of earlier releases use these methods in place of `start`, `notice` and `step`.
     #[doc(hidden)] fn restore_votes(&mut self, _: Vec<Vote>) {}
     #[doc(hidden)] fn restore_progress(&mut self, _: Progress) {}
     #[doc(hidden)] fn set_majority_timeout(&mut self, _: Duration) {}

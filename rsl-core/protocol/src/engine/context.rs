@@ -96,7 +96,7 @@ pub(super) struct Context {
     /// The random number that identifies this run of the replica, from its start to its stop. It is above 0 and below 2^56. The numbers of
     /// queries start from it, so that an answer to an earlier run matches no query of this run.
     pub(super) run: u64,
-    /// Time of the current turn.
+    /// The time of the current call of the engine.
     pub(super) now: Instant,
     /// The replica has ended. The engine refuses commands and ignores messages.
     pub(super) stopped: bool,
@@ -231,14 +231,14 @@ impl Context {
         self.log.durable_acceptor_state().unwrap_or_else(|| self.acceptor_state())
     }
 
-    /// How far the durable log reaches [V7-46].
+    /// How far the durable log extends [V7-46].
     pub(super) fn reach(&self) -> Reach {
         let AcceptorState { newest: Newest { position, is_linked }, configuration, .. } =
             self.durable_acceptor_state();
-        // A vote without a link proves that its predecessor is chosen.
+        // A vote without a `Link` (versions 1 to 6) proves that its predecessor is chosen.
         let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
-        // The ballot of an earlier configuration gets rank 0, because its members are unknown here. A rank that is too
-        // low is safe: it makes no member seem to have lost data.
+        // A ballot from an earlier configuration gets rank 0, because the members of that configuration are unknown here. A rank that is
+        // too low is safe: it makes no member seem to have lost data.
         let is_current = configuration == self.configuration.number;
         Reach {
             committed: self.passed.max(proved).min(position.decree),

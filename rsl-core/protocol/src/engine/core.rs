@@ -134,7 +134,7 @@ impl Engine {
         engine
     }
 
-    /// Ends this replica: aborts all requests [PROTO-168]. Later turns do nothing.
+    /// Ends this replica: aborts all requests [PROTO-168]. Later calls of the engine do nothing.
     pub(super) fn shut_down(&mut self, reason: StopReason) {
         self.proposer.release_execution(&mut self.out);
         self.proposer.abort_proposals(&mut self.out, AbortReason::ShuttingDown);

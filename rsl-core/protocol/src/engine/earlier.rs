@@ -85,7 +85,7 @@ pub enum Input {
     Links(Vec<PeerLink>),
 }
 
-/// An [`Event`] for [`Engine::notice`]. It has no effect of its own; the next turn acts on it.
+/// An [`Event`] for [`Engine::notice`]. It has no effect of its own; the next call of the engine acts on it.
 #[expect(missing_docs, reason = "its successor explains the same names")]
 #[derive(Debug)]
 #[non_exhaustive]
@@ -126,7 +126,7 @@ macro_rules! same_fields {
             }
         }
 
-        /// The arguments for a core of an earlier release.
+        /// The arguments for a `Consensus` implementation of an earlier release.
         pub(super) fn split(parameters: Parameters, restart: Restart) -> (Settings, Recovered, Options) {
             let Restart { recovered, votes, progress, lacks_state } = restart;
             let options = Options { votes, progress, lacks_state, $($option: parameters.$option,)* };
@@ -172,13 +172,13 @@ macro_rules! same_variants {
             }
         }
 
-        /// Returns the event as an input for a core of an earlier release, or gives it to `notify`.
+        /// Converts the event to the `Input` of earlier releases. If they treat the event as a `Notice`, passes it to `notify` instead.
         pub(super) fn input_or_notice(event: Event, notify: impl FnOnce(Notice<'_>)) -> Option<Input> {
             match event {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
-                // A core of an earlier release does not know the events that were added later.
+                // A `Consensus` implementation of an earlier release does not know the events that were added later.
                 _ => {}
             }
             None
@@ -220,7 +220,7 @@ impl Engine {
         self.handle(now, inputs.into_iter().map(Event::from).collect(), output);
     }
 
-    /// A turn that returns only its effects.
+    /// Handles the inputs, and returns only the effects.
     pub fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
         self.run_turn(now, &mut inputs.into_iter().map(Event::from).collect(), effects);
     }

@@ -43,7 +43,7 @@ pub struct FetchId(pub u64);
 pub struct RequestToken(pub u64);
 
 impl RequestToken {
-    /// Stands for a request that was submitted elsewhere, in a vote with forwarded requests. No pointer has this value.
+    /// A placeholder for a request that was submitted elsewhere, in a vote with forwarded requests. No pointer has this value.
     pub const OTHER: RequestToken = RequestToken(u64::from_le_bytes(*b"RSLOTHER"));
 }
 
@@ -101,7 +101,7 @@ pub enum Effect {
     PersistMembers(SaveRequest),
     /// A call of Bootstrap has ended.
     BootstrapEnded {
-        /// Its token.
+        /// The token of the Bootstrap call.
         token: BootstrapToken,
         /// The result.
         result: BootstrapResult,
@@ -117,7 +117,7 @@ pub enum Effect {
     Apply(Apply),
     /// Start a transfer from the learn port of another replica.
     Fetch {
-        /// Its number.
+        /// The number of the transfer.
         fetch: FetchId,
         /// The learn port to connect to.
         from: SocketAddrV4,
@@ -137,7 +137,7 @@ pub enum Effect {
     /// Write the highest defunct configuration number to `defunct.txt`, but only when the append is durable
     /// [STOR-8].
     PersistDefunct {
-        /// The number.
+        /// The highest defunct configuration number.
         through: u32,
         /// The append of the vote that shows that the configuration is defunct.
         after: Option<AppendSeq>,
@@ -175,7 +175,7 @@ pub enum Question {
     AcceptMessage {
         /// The sender.
         from: MemberId,
-        /// The cookie of its vote or Prepare.
+        /// The cookie of the sender's vote or Prepare.
         cookie: PrimaryCookie,
     },
 }
@@ -194,7 +194,7 @@ pub enum Apply {
     },
     /// This replica will not complete a configuration change that the application requested here [PROTO-145].
     AbortChange {
-        /// Its token.
+        /// The token of the configuration change.
         token: ChangeToken,
         /// The reason.
         reason: AbortReason,
@@ -202,7 +202,7 @@ pub enum Apply {
     /// This replica will not complete a request that the application submitted here. Another primary may still
     /// execute it.
     Abort {
-        /// Its token.
+        /// The token of the aborted request.
         token: RequestToken,
         /// The reason.
         reason: AbortReason,
@@ -299,14 +299,14 @@ pub enum StopReason {
     ApplicationFailed(String),
 }
 
-/// The results of one or more turns, for the driver.
+/// The results of one or more calls of the engine, for the driver.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Output {
     /// The effects, which the driver performs in order.
     pub effects: Vec<Effect>,
-    /// The last read whose read index has passed, and that index. The index also holds for all earlier reads. The
-    /// application has to execute that decree before it answers the reads.
+    /// The newest read that is ready, and its read index: the passed decree that the application has to execute before it answers. All
+    /// earlier reads are ready too, with the same index.
     pub reads: Option<(ReadToken, Decree)>,
     /// What the driver writes to the progress file, once the appends in `effects` are durable. The file is never
     /// synced.
@@ -316,6 +316,6 @@ pub struct Output {
     /// Until this time, a read needs only the decrees that have passed here. The driver applies a new value, `None`
     /// included, before it performs any of the effects.
     pub lease: Option<Instant>,
-    /// The emptied list of the last turn's events. The driver may reuse it for the next turn.
+    /// The list of events from the last call of the engine, now empty. The driver may reuse it for the next call.
     pub emptied: Vec<super::Event>,
 }

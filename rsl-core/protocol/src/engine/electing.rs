@@ -86,8 +86,8 @@ impl Engine {
         }
     }
 
-    /// If the data directory may have lost promises or votes, lets the replica vote once it lacks nothing and its log is durable. Until
-    /// then, reports what the replica waits for.
+    /// Lets a replica that may have lost promises or votes vote again, once no data is missing and its log is durable. Until then, reports
+    /// what the replica waits for.
     pub(super) fn review_admission(&mut self) {
         if !self.must_relearn() || self.cx.stopped {
             return;
@@ -344,8 +344,8 @@ impl Engine {
         }
     }
 
-    /// `member` has restarted more often than the primary can remember in one term. The primary begins a new term, which has room for the
-    /// member's new run (the time since its restart), and the member then sends its forwarded batch again [V7-37].
+    /// Begins a new term, because `member` has restarted more often than the primary can track in one term. The member then sends its
+    /// forwarded batch again [V7-37].
     pub(super) fn renew_term(&mut self, member: MemberId) {
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             RareBranch::TermRenewed.reached();

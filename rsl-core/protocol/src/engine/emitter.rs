@@ -27,7 +27,7 @@ pub(super) struct Emitter {
 }
 
 impl Emitter {
-    /// Swaps the lists of effects. The engine borrows the driver's list when a turn starts, and returns the list when the turn ends.
+    /// Swaps the lists of effects. The engine borrows the driver's list for the duration of each call.
     pub(super) const fn swap(&mut self, effects: &mut Vec<Effect>) {
         mem::swap(&mut self.effects, effects);
     }
@@ -70,8 +70,7 @@ impl Emitter {
 
     pub(super) fn answer_not_accepted(&mut self, cx: &Context, to: &Origin, payload: u64) {
         if cx.promised.id > MAX_BALLOT_ID {
-            // A legacy primary would adopt this ballot, and each replica that outbids it would crash
-            // [HARD-306].
+            // A legacy primary would adopt this ballot, and each replica that chooses a higher ballot would crash [HARD-306].
             return self.report(Report::BallotsExhausted);
         }
         let header = Header { payload, ..cx.own_header(cx.promised) };
@@ -85,7 +84,7 @@ impl Emitter {
 
     pub(super) fn query_status(&mut self, cx: &Context, to: Destination) {
         if cx.log_hangs() {
-            // While the log hangs, the replica can use no answer. The next round asks again.
+            // While the log hangs, the replica could not act on the answers. The next status round asks again.
             return;
         }
         let query = cx.own_header(cx.accepted.ballot());
@@ -117,8 +116,8 @@ impl Emitter {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);
                 let interval = if connected { cx.settings.receive_timeout } else { retry };
-                // Each resend of a long message waits as long as all earlier attempts took together. Otherwise a member
-                // that receives the message and never answers would keep the bytes moving for ever.
+                // Each resend of a long message waits as long as all earlier attempts took together. Otherwise a member that receives the
+                // message and never answers would keep the link busy for ever.
                 let is_moving =
                     peer.moved_at.is_some_and(|at| !waited(at, interval.max(at.since(waits_since))));
                 peer.votes
@@ -134,7 +133,7 @@ impl Emitter {
         }
     }
 
-    /// Sends a short message again to the voting peers that have not answered it, unless packets wait for them.
+    /// Resends a short message to each voting peer that has not answered it, unless packets to that peer are still queued.
     pub(super) fn resend_to_idle(
         &mut self,
         cx: &Context,

@@ -56,7 +56,7 @@ struct Batch {
     /// The requests of the batch. An entry is `None` once its caller has given up.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
-    /// The checksum of each payload. Empty until a request of another caller passes, because only then are they needed.
+    /// The checksum of each payload. Empty until a request of another caller passes, because the checksums are not needed before.
     checksums: Vec<u64>,
     /// The last decree that had passed at this replica when the batch was first sent.
     after: Decree,
@@ -89,7 +89,7 @@ pub(super) struct Forwarder {
     /// No request expires before this time.
     expires_at: Option<Instant>,
     returned: Vec<(Write, Fate)>,
-    /// Whether new requests have arrived since the last turn.
+    /// Whether new requests have arrived since the last call of the engine.
     has_news: bool,
 }
 
@@ -104,7 +104,8 @@ impl Forwarder {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
-    /// Forgets a batch. Returns each of its requests, and whether the same bytes have passed since the batch was sent.
+    /// Forgets a batch. Returns each of its requests, with a flag that is true if a request with the same bytes was committed after the
+    /// batch was sent.
     fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
         let was_seen = |checksum: u64| {
@@ -151,12 +152,13 @@ impl Forwarder {
         }
     }
 
-    /// Gives up the batches whose `ForwardPlaced` message was lost, once the bytes of one of their requests have
-    /// passed. Their outcome is unknown.
+    /// Gives up each batch whose `ForwardPlaced` message was lost, once a committed request has the same bytes as a request in the batch.
+    /// The outcome of such a batch is unknown.
     fn give_up_unplaced(&mut self) {
         let has_passed =
             |batch: &Batch| batch.checksums.iter().any(|checksum| self.occurrences[checksum].1 > batch.after);
-        // The primary confirms a long batch when it queues it. Unless messages were lost, the place of that batch is still to come.
+        // The primary confirms a long batch as soon as the batch is queued. Unless messages were lost, `ForwardPlaced` will still arrive
+        // for that batch.
         let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
         let is_lost = |batch: &Batch| {
             batch.has_arrived && batch.place.is_none() && has_missed(batch) && has_passed(batch)
@@ -221,8 +223,8 @@ impl Forwarder {
         [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
     }
 
-    /// Whether `run` has work again, because a later step of the last turn has made room for a batch or has settled the
-    /// old term.
+    /// Whether `run` has new work: since its last call, there is room for another batch, or the outcome of the old term's batches has
+    /// become final.
     pub(super) fn can_continue(
         &self,
         cx: &Context,
@@ -265,7 +267,7 @@ impl Forwarder {
             return;
         }
         let open: Vec<u64> = self.open().collect();
-        // A batch is not sent again while bytes move between this replica and the primary.
+        // A batch is not sent again while a long message is being transmitted between this replica and the primary.
         let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
         self.resend_at = moved_at.map_or(self.resend_at, |at| self.resend_at.max(at + cx.election_delay));
         if cx.now >= self.resend_at {
@@ -404,7 +406,8 @@ impl Forwarder {
         self.resend_at = cx.now + cx.election_delay;
     }
 
-    /// Notes which sent requests have the same bytes as these requests of other callers, which pass in `decree`.
+    /// Records which of this replica's forwarded requests have the same bytes as one of `requests`. Other callers submitted `requests`,
+    /// which are committed in `decree`.
     fn note_occurrences<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
         let mut requests = requests.peekable();
         if self.sent.is_empty() || requests.peek().is_none() {
@@ -457,7 +460,7 @@ impl Forwarder {
     }
 }
 
-/// The fence of the present term: the decree after which no proposal of an earlier primary is chosen. The fence is known as soon as the
+/// The fence of the present term: the last decree at which an earlier primary's proposal can be chosen. The fence is known as soon as the
 /// primary of that term takes forwarded requests.
 fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
     proposer.fence(cx).or_else(|| {

@@ -19,7 +19,7 @@ use crate::wire::{Named, checksum};
 
 /// The longest time for which requests wait for a successor.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest pause before a primary outbids a promise again, in election delays.
+/// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const LONGEST_PAUSE: u32 = 8;
 /// A preferred member asks for leadership when it has followed one primary for this long. If the request has no effect,
 /// the member asks again after `ASK_AGAIN`.
@@ -31,26 +31,25 @@ const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// The successor that an operator, or a primary that falls behind, has named since the last turn.
+    /// The successor that was requested since the last call of the engine, by an operator or by a primary that falls behind.
     wanted: Option<MemberId>,
     successor: Option<Successor>,
     /// Whether this primary sends a Prepare with a higher ballot as soon as its votes in flight are chosen.
     outbids: bool,
-    /// The earliest time to outbid again. A member's refusal may be wrong, so the primary first serves for `pause` in
-    /// each new term. The pause doubles while the refusals continue.
+    /// The earliest time at which this primary may again raise its ballot above a member's promise. A member's refusal may be wrong, so the
+    /// primary first serves for `pause` in each new term. The pause doubles while the refusals continue.
     outbids_after: Instant,
     pause: Duration,
     /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
     /// When this replica next asks for leadership, if it is a preferred member.
     asks_at: Option<Instant>,
-    /// When this replica last asked for leadership because `spread_primary` picks it, and the pause before it may ask
-    /// again.
+    /// When this replica last asked for leadership as the choice of `spread_primary`, and the pause before it may ask again.
     asked: Option<(Instant, Duration)>,
     /// When this replica was told to take over on an operator's order. It stays set during that election and the
     /// resulting term.
     named_at: Option<Instant>,
-    /// A term, and the successor that its primary named when it gave up its leadership.
+    /// A term, and the successor that its primary named when stepping down.
     heir: Option<(Term, MemberId)>,
 }
 
@@ -172,7 +171,7 @@ impl Handover {
         begins
     }
 
-    /// Returns true if this primary begins to outbid a promise.
+    /// Returns true if this primary begins to move to a ballot above a member's promise.
     pub(super) fn begin_outbidding(&mut self, cx: &Context, proposer: &Proposer) -> bool {
         let serves = proposer.takes_writes(cx) && proposer.is_established(cx) && !self.holds_requests();
         let begins = serves && cx.now >= self.outbids_after;
@@ -186,7 +185,7 @@ impl Handover {
         begins
     }
 
-    /// Starts the pause before the next outbidding, when the first vote of a term is chosen.
+    /// Called when the first vote of a term is chosen. Starts the pause before this primary may raise its ballot again.
     pub(super) fn on_established(&mut self, cx: &Context) {
         self.outbids_after = cx.now + self.pause;
     }
@@ -211,8 +210,8 @@ impl Handover {
                 self.ask_if_preferred(cx, out, checkpoints);
             }
         }
-        // A draining primary (one that takes no more requests) proposes no empty vote. Outbidding needs such a vote, and would hold the
-        // queued requests for ever.
+        // A draining primary (one that takes no more requests) proposes no empty vote. Moving to a higher ballot needs such a vote, so the
+        // attempt would block the queued requests for ever.
         self.outbids &= !proposer.is_draining();
         let Some(successor) = &mut self.successor else { return };
         let member = successor.member;

@@ -37,8 +37,8 @@ pub(super) struct Heartbeats {
     /// The timestamp in the last heartbeat. `next_at` is when the next heartbeat is due.
     last: Instant,
     next_at: Instant,
-    /// The last decree that all subscribers were told is chosen, by a vote or by a `Chosen` message. `tells_at` is when
-    /// to tell them about later decrees.
+    /// All subscribers have been told, by a vote or a `Chosen` message, that the decrees up to this one are chosen. `tells_at` is when to
+    /// tell them about later decrees.
     told: Decree,
     tells_at: Option<Instant>,
     /// When all members were last seen to need no further vote.
@@ -48,7 +48,7 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// A vote says that the decrees up to `passed` are chosen.
+    /// Records that a proposed vote has told the subscribers that the decrees up to `passed` are chosen.
     pub(super) const fn proposed(&mut self, passed: Decree) {
         (self.told, self.tells_at) = (passed, None);
     }

@@ -35,9 +35,9 @@ pub enum Direction {
 pub struct Origin {
     /// The connection.
     pub connection: ConnectionId,
-    /// Its kind.
+    /// The kind of the connection.
     pub direction: Direction,
-    /// Its remote address.
+    /// The remote address of the connection.
     pub address: SocketAddrV4,
 }
 
@@ -51,7 +51,7 @@ pub struct Origin {
 pub enum Event {
     /// A decoded message with a correct packet checksum. The engine verifies the message checksum of votes.
     Message {
-        /// Where it came from.
+        /// Where the message came from.
         from: Origin,
         /// The message.
         message: Message,
@@ -63,9 +63,8 @@ pub enum Event {
         /// The last durable record.
         through: AppendSeq,
     },
-    /// The application has executed everything up to `decree`. One input may cover several decrees. A decree
-    /// with `save_state` comes last in its input, and the application then waits for `Apply::Save` or
-    /// `Apply::Release`.
+    /// The application has executed everything up to `decree`. One event may cover several decrees. A decree with `save_state` is always
+    /// the last one of its event, and the application then waits for `Apply::Save` or `Apply::Release`.
     Executed {
         /// The last executed decree.
         decree: Decree,
@@ -102,10 +101,10 @@ pub enum Event {
         /// The result.
         outcome: FetchOutcome,
     },
-    /// The current state of the links to the peers. The driver gives it at least in every turn that a deadline
-    /// causes.
+    /// The current state of the links to the peers. The driver passes this event at least whenever a deadline makes it call the engine.
     Links(Vec<PeerLink>),
-    /// A consistent read begins. [`Output::reads`](super::Output::reads) returns it when its decree has passed, which needs a majority.
+    /// A consistent read begins. [`Output::reads`](super::Output::reads) returns the token when the read index has passed, which needs a
+    /// majority.
     Read(ReadToken),
     /// The shortest time between two read index queries. It exists because legacy members log each query.
     ReadInterval(Duration),
@@ -154,14 +153,14 @@ pub enum Event {
     /// directory has now. The value is a decree that this replica once held [V7-46].
     Outdated(Decree),
     /// What the members have reported about the founding of the set, for a replica whose data directory may be incomplete. The event takes
-    /// effect before the messages of the same turn.
+    /// effect before the messages of the same call of the engine.
     Founding(Founding),
     /// This replica has diverged: the requests that it executed differ from those of a majority. It never participates again [V7-47].
     Differs,
     /// The data directory holds none of its set's history, and now joins another set [V7-55].
     OtherSet,
-    /// This replica waits for a command to be skipped. So it votes although its application has no state, and may lead if the driver says
-    /// so [V7-52].
+    /// This replica waits for a command to be skipped. Meanwhile it votes although its application has no state, and may lead if the driver
+    /// says so [V7-52].
     CountsWithoutState,
     /// Whether the application's state contradicts the log. The log is right, so this replica still votes, but it does not lead [V7-58].
     Refuted(bool),
@@ -186,7 +185,7 @@ pub enum Command {
     ChangeConfiguration {
         /// The new members.
         members: Arc<MemberSet>,
-        /// Its token.
+        /// The token of the configuration change.
         token: ChangeToken,
     },
     /// Adopts a first member set and waits for its first primary [PROTO-159]. It ends with
@@ -196,7 +195,7 @@ pub enum Command {
         members: Arc<MemberSet>,
         /// How long to wait.
         timeout: Duration,
-        /// Its token.
+        /// The token of the Bootstrap call.
         token: BootstrapToken,
     },
     /// Makes this replica stand for election once [PROTO-122] [HARD-332].
@@ -223,7 +222,7 @@ pub enum Command {
 pub struct Request {
     /// The bytes of the request: at least one, and within the message limit. The driver has checked both.
     pub payload: Bytes,
-    /// Its token.
+    /// The token that identifies the request.
     pub token: RequestToken,
     /// The request gets a decree of its own [PROTO-99].
     pub exclusive: bool,

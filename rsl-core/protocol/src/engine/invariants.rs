@@ -1,4 +1,4 @@
-//! The invariants of the engine, which are checked after every turn, in release builds as well.
+//! The invariants of the engine, which are checked after every call of the engine, in release builds as well.
 
 use super::context::Role;
 use super::core::Engine;
@@ -27,7 +27,7 @@ impl Snapshot {
         }
     }
 
-    /// Compares the state after a turn with the state before it, and checks the new state.
+    /// Compares the state after a call of the engine with the state before it, and checks the new state.
     pub(super) fn check(&self, engine: &Engine) {
         let now = Snapshot::of(engine);
         assert!(now.promised >= self.promised, "promises never fall [PROTO-14]");

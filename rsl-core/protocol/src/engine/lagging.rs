@@ -22,7 +22,7 @@ pub(super) struct LaggingMembers {
     needs: BTreeMap<MemberId, Decree>,
     /// When to ask the lagging members for their positions.
     ask_at: Instant,
-    /// The disk is full, so the next turn stops keeping log files for lagging members.
+    /// The disk is full, so the next call of the engine stops keeping log files for lagging members.
     lacks_space: bool,
 }
 
@@ -104,14 +104,15 @@ impl LaggingMembers {
         }
     }
 
-    /// The first decree that the log has to keep. Stops keeping log files for members that would need too many bytes of them.
+    /// The first decree that the log has to keep. First forgets the lagging members that need too many bytes of old log files.
     pub(super) fn first_needed(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         checkpoints: &Checkpointing,
     ) -> Decree {
-        // A member that copies a checkpoint faster than the set writes its log falls behind by less than the size of the checkpoint.
+        // The limit grows with the checkpoint. If a member copies the checkpoint faster than the set writes its log, the log grows by less
+        // than the checkpoint's size during the copy.
         self.give_up(
             cx,
             out,

@@ -33,8 +33,8 @@ const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 /// members.
 const SHORTEST_ROUND: Duration = Duration::from_millis(2);
 
-/// After a failure as primary, a replica leaves the election to the others for at most this many pauses, even if they
-/// never fetch its entries. `yields` defines the pause.
+/// The longest time for which a failed primary stays out of elections, even if no other member fetches its entries. The unit is the
+/// shortest pause in `yields`.
 const MOST_PAUSES: u32 = 16;
 
 /// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
@@ -71,15 +71,15 @@ pub(super) struct Leadership {
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
     status_round_at: Option<Instant>,
-    /// The highest Prepare that has arrived during a status round, with its time.
+    /// The highest Prepare that has arrived during a status round, with its origin and its arrival time.
     rival: Option<(Origin, Prepare, Instant)>,
-    /// The question CanBecomePrimary that the application has not answered. A change of role or configuration voids it.
+    /// The question CanBecomePrimary that the application has not answered. A change of role or configuration cancels the question.
     question: Option<QuestionId>,
     /// The state of a candidate; set only if the role is Preparing.
     candidate: Option<Candidate>,
     /// With [fast fail-over](failover), the last pause between two tries of an election step.
     pause: Duration,
-    /// The members whose connection has closed since the last turn.
+    /// The members whose connection has closed since the last call of the engine.
     closed: BTreeSet<MemberId>,
     /// The sender of the last vote that arrived while this replica was catching up, and when that sender's next vote is
     /// due.
@@ -139,10 +139,9 @@ impl Leadership {
         self.failed_at = Some(cx.now);
     }
 
-    /// Whether this replica leaves the election to the others, after it has failed as primary. It waits until their
-    /// election timers have run out. It waits longer while no majority has fetched the entries that it has proposed,
-    /// because a member that cannot deliver an entry would otherwise win with that entry again and again. The longer
-    /// wait applies only while the others are a majority without this replica [V7-57].
+    /// Whether this replica stays out of elections because it has failed as primary. It waits until the other members' election timers have
+    /// run out. If no majority has fetched its last proposals, it waits longer: otherwise an entry that it cannot deliver would make it win
+    /// every election. The longer wait applies only while the other members form a majority by themselves [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
         let shortest = 2 * cx.majority_timeout();
         let answers = |member: &MemberId| {
@@ -153,8 +152,8 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// Notes that this replica has refused a candidate with an older log. That candidate may need this member for a
-    /// majority, and with the legacy timers it keeps asking for a long time.
+    /// Notes that this replica has refused a candidate with an older log. That candidate may need this replica for a majority, and with the
+    /// legacy timers remains a candidate for a long time.
     pub(super) const fn on_refused_candidate(&mut self) {
         self.has_refused = true;
     }
@@ -182,7 +181,7 @@ impl Leadership {
         self.timer.deadline().into_iter().chain(again).min()
     }
 
-    /// Tries a prevented election again: when the granted lease ends, or else after a pause.
+    /// Schedules another attempt at an election that could not start: when the granted lease ends, or else after a pause.
     pub(super) fn defer_election(
         &mut self,
         cx: &Context,
@@ -195,7 +194,8 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(again_at) });
     }
 
-    /// Drops the candidacy, the question and the status round of the last role, which may be the same as the present one.
+    /// Drops the candidacy, the `CanBecomePrimary` question and the status round of the previous role, even if the replica enters the same
+    /// role again.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.candidate = None;
         self.suspend_rounds();
@@ -219,8 +219,8 @@ impl Leadership {
         self.status_round_at = Some(cx.now + self.next_pause(cx, cx.settings.initialize_retry_interval));
     }
 
-    /// Stops the status rounds while a transfer runs. Also forgets the question to the application, whose answer would be out of date after
-    /// the transfer.
+    /// Stops the status rounds while a transfer runs. Also forgets the pending `CanBecomePrimary` question, whose answer would be out of
+    /// date after the transfer.
     pub(super) const fn suspend_rounds(&mut self) {
         (self.question, self.status_round_at) = (None, None);
     }
@@ -272,7 +272,7 @@ impl Leadership {
         self.question.is_some()
     }
 
-    /// Whether the answer to this question still counts.
+    /// Clears `question` if it is the pending question to the application. Returns whether it was, so that its answer counts.
     pub(super) fn take_question(&mut self, question: QuestionId) -> bool {
         self.question.take_if(|asked| *asked == question).is_some()
     }
@@ -283,9 +283,8 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Declined);
     }
 
-    /// Whether the application stays primary although the role has changed. That is the case while a primary outbids a
-    /// promise, and while a sole member changes to another configuration in which it is again the sole
-    /// member [PROTO-133] [PROTO-146].
+    /// Whether the application still regards this replica as primary although the role has changed. That is so while a primary seeks
+    /// re-election with a higher ballot, and while a sole member enters another configuration as its sole member [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
         proposer.is_primary() && (self.candidate.is_some() || (cx.decides_alone() && self.question.is_some()))
     }

@@ -70,7 +70,7 @@ pub(super) enum RoundOutcome {
     },
 }
 
-/// What follows a transfer of votes that ended before it reached the votes in the cache.
+/// What to do after a transfer of votes that ended before it reached the votes in the cache.
 pub(super) enum Sequel {
     NewRound,
     OtherSource,
@@ -83,21 +83,21 @@ struct Learning {
     source: MemberId,
     /// The newest checkpoint of the source.
     checkpoint: Decree,
-    /// The source's vote for the last decree that has passed here.
+    /// The vote that the transfer's source holds for this replica's last passed decree.
     base: Option<Vote>,
-    /// The decree of the last linked vote of the stream.
+    /// The decree of the last linked vote that the transfer has delivered.
     reached: Option<Decree>,
     /// The decree of the oldest vote in the cache. The transfer may end when it reaches this decree.
     need: Option<Decree>,
-    /// The last vote or decision of the stream.
+    /// The last vote or reconfiguration decision that the transfer has delivered.
     last: Option<Position>,
     /// The newest accepted vote at the start of the transfer.
     started_at: Position,
     /// The decree of the stream's last unlinked vote, if that vote has the same value as this replica's own vote,
     /// perhaps under another ballot.
     same_value: Option<Decree>,
-    /// The proposer of the last vote of the stream, if this replica holds another value at that position. One of the two may be a
-    /// synthetic vote, and then a higher ballot replaces both [XFER-16].
+    /// The proposer of the last fetched vote, if this replica holds a different value for the same decree and ballot. One of the two votes
+    /// may be synthetic (made up while catching up), in which case a higher ballot replaces both [XFER-16].
     conflict: Option<MemberId>,
     /// Linked votes of the stream that this replica does not have. The replica accepts them as soon as the last of them
     /// is newer than its own newest vote [V7-18].
@@ -202,7 +202,7 @@ impl Learner {
         Duration::from_millis(youngest.unwrap_or(i64::MAX).max(0).unsigned_abs())
     }
 
-    /// A transfer of votes is running. It continues through configuration changes that it brings.
+    /// Whether a transfer of votes is running. A configuration change among the fetched records does not end the transfer.
     pub(super) fn is_learning(&self) -> bool {
         self.learning.is_some()
     }
@@ -249,8 +249,8 @@ impl Learner {
         }
     }
 
-    /// If the members that are ahead have neither a usable log nor a checkpoint, returns their answers as the error. Members that reported
-    /// a higher position and could not serve it do not count for a while [HARD-391].
+    /// Chooses the member to catch up from. If the members that are ahead have neither a usable log nor a checkpoint, returns their answers
+    /// as the error. Members that reported a higher position and could not serve it are ignored for a while [HARD-391].
     fn choose_source(
         &mut self,
         cx: &Context,
@@ -270,8 +270,8 @@ impl Learner {
         let is_majority = |answers: &[Answer]| {
             answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
         };
-        // Every majority holds all chosen votes. So if a majority has answered without a silent source, this replica
-        // need not wait for that source's votes [XFER-53].
+        // Every majority holds all chosen votes. So this replica need not wait for a source that went silent, if the remaining answers form
+        // a majority [XFER-53].
         let (mut answers, mut ignored) = split(false);
         if !is_majority(&answers) {
             (answers, ignored) = split(true);
@@ -289,8 +289,8 @@ impl Learner {
         let ahead_of = |reference: Position| {
             move |answer: &&Answer| {
                 if cx.accepted.is_linked() || answer.newest.is_linked {
-                    // A newer log may be shorter than this replica's log. Its length matters only for reaching the
-                    // votes in the cache.
+                    // A log with a newer ballot may be shorter than this replica's log. The source's log length matters only if the
+                    // transfer has to reach the cached votes.
                     window.is_ahead(cx, &answer.newest)
                         && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
@@ -322,8 +322,8 @@ impl Learner {
         Ok(RoundOutcome::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
     }
 
-    /// The members that are ahead no longer have the log records that this replica needs. Chooses the newest
-    /// checkpoint, from one of them if possible [HARD-379].
+    /// Chooses the newest checkpoint to copy, because the members that are ahead no longer have the log records that this replica needs.
+    /// Prefers one of those members as the source [HARD-379].
     fn choose_checkpoint(
         &mut self,
         cx: &Context,
@@ -416,7 +416,7 @@ impl Learner {
             *self.empty.entry(learning.source).or_insert(0) += 1;
         }
         if advanced || self.answers.is_empty() {
-            // There are no answers of a round to choose another source from, or they are out of date.
+            // Choosing another source needs current status answers, and there are none.
             return Some(Sequel::NewRound);
         }
         self.failed_logs.insert(learning.source);
@@ -468,9 +468,8 @@ fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
         window.learns_from(cx)
     };
     let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    // After a member copies a checkpoint, its state on disk is useless until it has copied a state too. If all members
-    // that chose the checkpoint's decree gave up their states, only the source would have one. So members continue
-    // their own log where they can.
+    // A member that copies a checkpoint cannot use its state on disk until it has copied the source's state too. If all members that
+    // accepted the checkpoint's decree did that, only the source would have a usable state. So a member continues its own log if it can.
     let may_continue =
         cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
     if (from == Decree::ZERO && lacks_only_zero) || may_continue {

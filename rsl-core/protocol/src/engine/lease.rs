@@ -46,12 +46,12 @@ impl Lease {
         self.granted_until = cx.now;
     }
 
-    /// Makes the answers to all heartbeats up to `heartbeat` grant no lease.
+    /// From now on, answers to the heartbeats up to `heartbeat` grant no lease.
     pub(super) const fn void_until(&mut self, heartbeat: Instant) {
         self.given_up = heartbeat;
     }
 
-    /// Until when the primary may rely on this answer.
+    /// When the lease that `response` grants ends for the primary.
     pub(super) fn end_of(
         &self,
         cx: &Context,

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 pub struct Limits {
     /// How many entries one table has for replicas outside the configuration. The entries of members do not count.
     pub non_members: usize,
-    /// How many runs of one member a primary takes forwarded batches from in one term. A run lasts from a member's start to its stop. A
-    /// further run makes the primary begin a new term.
+    /// How many runs (process lifetimes) of one member may forward batches to a primary in one term. One more run makes the primary begin a
+    /// new term.
     pub forwarding_runs: usize,
     /// The most bytes in a forwarded batch, unless the batch is a single request.
     pub forwarded_bytes: usize,
@@ -30,13 +30,13 @@ pub struct Limits {
     /// The most messages that may wait for the log, and the most that may wait for the write of a small file. Further messages are dropped
     /// as if they were lost, so that a hanging disk does not fill the memory.
     pub held_messages: usize,
-    /// How many entries record when the unexecuted decrees were chosen. Four entries are added each second. When the
-    /// table is full, later decrees get the time of the next free entry.
+    /// The capacity of the table that records when unexecuted decrees were chosen. Four entries are added each second. While the table is
+    /// full, new decrees get the time of the next entry that can be added.
     pub lag_samples: usize,
     /// The number of recent decrees whose history hash is kept, even if their log is deleted. For earlier decrees, only samples remain.
     pub history_hashes: usize,
-    /// The number of recent commands for which a checksum of the answer is kept, in 16 bytes each. A difference in earlier answers is only
-    /// narrowed to a range of decrees.
+    /// The number of recent commands for which a checksum of the answer is kept, in 16 bytes each. If members differ in an older answer,
+    /// the difference can only be traced to a range of decrees.
     pub answer_checksums: usize,
 }
 
@@ -68,7 +68,7 @@ impl Limits {
         if is_member(key) || table.contains_key(&key) {
             return;
         }
-        // A change of the members can turn several entries into those of non-members.
+        // Several entries may have to go, because a configuration change can turn several members into non-members.
         while table.len() >= self.non_members {
             let others = table.iter().filter(|(key, _)| !is_member(**key));
             let is_full = others.clone().count() >= self.non_members;

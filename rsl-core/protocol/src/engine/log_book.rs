@@ -41,7 +41,7 @@ pub(super) struct LogBook {
     durable: AppendSeq,
     /// The appends after `durable`, in order.
     pending: VecDeque<Pending>,
-    /// Their total length in bytes.
+    /// The total length of the records in `pending`, in bytes.
     pending_len: u64,
     /// The log files, oldest first. Never empty.
     files: VecDeque<LogFileInfo>,
@@ -137,9 +137,8 @@ impl LogBook {
         self.files.back().and_then(|file| file.votes).map(|(first, _)| first)
     }
 
-    /// Whether a file of this name may be started: no file has this name or a later one. A crash can leave an
-    /// empty file behind. It then takes the next record, whatever its decree, and is not started a second time
-    /// [HARD-371].
+    /// Whether a log file named `name` may be created, which requires that all existing files have lower names. If a crash has left an
+    /// empty file, that file receives the next record, whatever its decree, and is not created again [HARD-371].
     pub(super) fn may_start(&self, name: Decree) -> bool {
         self.files.back().is_none_or(|file| file.name < name)
     }
@@ -196,7 +195,8 @@ impl LogBook {
             .sum()
     }
 
-    /// The number of files whose successor starts at or below `needed` [XFER-42]. An empty file is no successor [HARD-373].
+    /// The number of leading log files that can be dropped because the next file starts at or below `needed` [XFER-42]. An empty file does
+    /// not count as a next file [HARD-373].
     fn files_before(&self, needed: Decree) -> usize {
         let starts_in_time = |next: &usize| {
             let first = self.files.iter().skip(*next).find_map(|file| file.votes).map(|(first, _)| first);

@@ -29,9 +29,9 @@ pub(super) struct Membership {
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// When a member first answered this replica's status rounds from a defunct configuration, and the last passed
-    /// decree at that time. Only a further decree resets this, and not a change of role, because a member that may not
-    /// lead changes its role in every round.
+    /// When a member first answered this replica's status rounds from a defunct configuration, and the last passed decree at that time.
+    /// This is reset when another decree passes. A change of role does not reset it, because a member that may not lead changes its role in
+    /// every round.
     lacks_members_since: Option<(Instant, Decree)>,
 }
 
@@ -188,8 +188,8 @@ impl Membership {
     /// election delays. That member would ask for an invitation when it receives a vote or Prepare, but without the
     /// member there may be no majority to send either [HARD-396].
     ///
-    /// A secondary also invites such a member while a long vote is on its way. The primary's invitation would wait for
-    /// that vote, and would name a checkpoint that is gone when the invitation arrives.
+    /// A secondary also invites a member of a defunct configuration while a long vote is on its way. The primary's invitation would wait
+    /// for that vote, and would name a checkpoint that is gone when the invitation arrives.
     pub(super) fn invite_again(
         &mut self,
         cx: &Context,
@@ -235,8 +235,8 @@ pub(super) fn on_join_request(
     }
 }
 
-/// The Join message: it invites a member to learn from this replica [PROTO-154]. It carries the number of the member's current run, if this
-/// replica knew that number before the members changed [V7-29].
+/// The Join message: it invites a member to learn from this replica [PROTO-154]. It carries the run number that identifies the member's
+/// process, if this replica knew that number before the members changed [V7-29].
 fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, to: MemberId) -> Join {
     let decree = Decree(cx.configuration.initial_decree.0.wrapping_sub(1));
     let header = Header::new(cx.version, cx.settings.member, decree, cx.configuration.number, Ballot::EMPTY);

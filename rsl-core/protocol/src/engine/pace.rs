@@ -16,7 +16,7 @@ const VOTE: u64 = 2;
 const FAR: u64 = 1;
 const NEAR: u64 = 4;
 
-/// The member that sets the pace, and the credit that it has earned.
+/// The secondary whose execution limits the rate of writes, and the credit for further votes that its progress has earned.
 #[derive(Clone, Copy, Debug)]
 struct Brake {
     member: MemberId,
@@ -24,7 +24,7 @@ struct Brake {
     credit: u64,
 }
 
-/// The execution of one member.
+/// The execution progress of one member.
 #[derive(Clone, Copy, Debug, Default)]
 struct Execution {
     executed: Decree,
@@ -32,11 +32,11 @@ struct Execution {
     worked_at: Instant,
 }
 
-/// What a primary knows in one term.
+/// What a primary knows about the execution progress of the members, during one term.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     own: Execution,
-    /// Whether this primary had decrees left to execute after the last turn.
+    /// Whether this primary had decrees left to execute after the last call of the engine.
     was_busy: bool,
     /// The voting members that have reported their last executed decree.
     members: BTreeMap<MemberId, Execution>,
@@ -51,8 +51,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Whether this primary's execution has made no progress for too long, while another member has executed more. A member also counts if
-    /// it reported its progress earlier in this term and now only acknowledges votes, because it may have executed more.
+    /// Whether this primary's execution has made no progress for too long, while another member has executed more. A member that still
+    /// acknowledges votes, but has stopped reporting its progress in this term, is assumed to have executed more.
     pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };

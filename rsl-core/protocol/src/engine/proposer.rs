@@ -39,7 +39,7 @@ pub(super) struct Proposal {
 #[derive(Debug)]
 pub(super) struct Outstanding {
     pub(super) vote: Vote,
-    /// The calls of the application that wait for it.
+    /// The calls of the application that wait for this vote.
     pub(super) proposal: Proposal,
     /// The append of this replica's own copy.
     seq: AppendSeq,
@@ -52,11 +52,11 @@ pub(super) struct Outstanding {
 /// The state of a primary: its queue, its votes in flight and their acknowledgements.
 #[derive(Debug, Default)]
 pub(super) struct Proposer {
-    /// The application knows that this replica is the primary. Trails `role`: it is set when the first vote of a new
-    /// primary is chosen, and cleared after the role is lost [PROTO-128].
+    /// The application knows that this replica is the primary. This flag lags behind `role`: it is set when the first vote of a new primary
+    /// is chosen, and cleared after the role is lost [PROTO-128].
     is_primary: bool,
-    /// The members that have answered a vote in flight, with its decree. An acknowledgement of a linked vote also counts for the earlier
-    /// votes.
+    /// The decree that each member has acknowledged, among the votes in flight. An acknowledgement of a linked vote also counts for the
+    /// earlier votes.
     acks: BTreeMap<MemberId, Decree>,
     /// When the primary checks whether to resend its outstanding vote.
     resend_at: Option<Instant>,
@@ -139,13 +139,13 @@ impl Proposer {
         self.awaits_identity.is_some()
     }
 
-    /// Returns whether the writes were slowed before.
+    /// Sets whether the writes are slowed, and returns the previous value.
     pub(super) const fn set_slowed(&mut self, yes: bool) -> bool {
         mem::replace(&mut self.is_slowed, yes)
     }
 
-    /// Since when this primary has made no progress. Either a vote waits while no vote is chosen and no long message moves, or requests
-    /// wait for the set's identity to be stored, which never happens on a hanging disk.
+    /// Since when this primary has made no progress. Either a vote waits while no vote is chosen and no long message is being transmitted,
+    /// or requests wait for the set's identity to be stored, which never happens on a hanging disk.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
         let since = self.waits_since().filter(|_| !cx.decides_alone());
@@ -153,8 +153,8 @@ impl Proposer {
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
-    /// When a long message last made progress with a voter that has not acknowledged the oldest vote. Traffic with
-    /// other members does not count, because it may consist only of forwarded requests.
+    /// When part of a long message was last exchanged with a voter that has not acknowledged the oldest vote. Traffic with other members
+    /// does not count, because it may consist only of forwarded requests.
     fn moved_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
         let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
@@ -193,9 +193,8 @@ impl Proposer {
         cx.role == Role::Primary && self.chosen_at.is_some()
     }
 
-    /// The fence of this term: no proposal of an earlier primary is chosen after this decree. A majority has accepted
-    /// this primary's first vote, so the earlier primaries have got at most one decree further, or have lost the votes
-    /// that they had in flight.
+    /// The fence of this term: the last decree at which an earlier primary's proposal can be chosen. A majority has accepted this primary's
+    /// first vote. So an earlier primary has proposed at most one decree beyond that vote, or its votes in flight can no longer be chosen.
     pub(super) fn fence(&self, cx: &Context) -> Option<Decree> {
         self.is_established(cx).then_some(self.fence)
     }
@@ -230,7 +229,8 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // The primary does not count as stalled while a long message moves. So it must not keep sending new votes while no vote is chosen.
+        // Stop proposing if no vote has been chosen for a majority timeout. Otherwise the traffic of new long votes would count as
+        // progress, and hide that the primary is stalled.
         let progress_at = self.chosen_at.max(self.waits_since());
         let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
         // The first vote of a term is in flight alone, because the application learns that this replica is primary only
@@ -249,7 +249,7 @@ impl Proposer {
         self.cookie = cookie;
     }
 
-    /// Drops what belongs to the last role, which may be the same as the present one.
+    /// Drops the state of the previous role, even if the replica enters the same role again.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.acks.clear();
         (self.resend_at, self.is_stalled, self.is_slowed) = (None, false, false);
@@ -322,8 +322,8 @@ impl Proposer {
         self.queue.push_relinquish();
     }
 
-    /// The value of the freshest vote under this replica's ballot [PROTO-21]. An empty vote that nobody has
-    /// proposed gets the current version [HARD-314].
+    /// Builds a vote that proposes the value of `freshest` again, under this replica's ballot [PROTO-21]. If `freshest` is an empty vote
+    /// that nobody has proposed, the result has the current protocol version [HARD-314].
     pub(super) fn reproposal(
         &self,
         cx: &Context,

@@ -13,8 +13,8 @@ use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
 
 impl Engine {
-    /// Decides whether this primary is stalled. It makes progress while its waiting votes get chosen and executed, or
-    /// while a long message moves. Otherwise it is stalled, even if the members answer it.
+    /// Decides whether this primary is stalled. It makes progress while its waiting votes get chosen and executed, or while a long message
+    /// is being transmitted. Otherwise it is stalled, even if the members answer it.
     pub(super) fn watch_progress(&mut self) {
         if self.cx.role != Role::Primary || self.cx.stopped {
             return;
@@ -236,14 +236,14 @@ impl Engine {
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
-        // During a handover the empty vote waits longer. It would void the successor's Prepare, which takes the time of
-        // a disk write.
+        // During a handover the empty vote waits longer. The successor's Prepare needs a disk write, and a vote during that time would
+        // invalidate the Prepare.
         let grace = if self.handover.holds_requests() { self.cx.election_delay / 4 } else { Duration::ZERO };
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
-    /// Whether the primary has yet to propose the vote at the fence, the decree after which no proposal of an earlier primary is chosen.
-    /// True only if a member with forwarded requests may be waiting for that vote.
+    /// Whether the primary still has to propose votes to reach the fence. The fence is the last decree at which an earlier primary's
+    /// proposal can be chosen. False unless a member with forwarded requests may be waiting for that decree.
     fn lacks_fence(&self) -> bool {
         let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)

@@ -1,13 +1,13 @@
 //! The read index: the decree that the state must have reached to contain every write that was answered before a read
 //! began. Finding it needs no log record.
 //!
-//! The replica asks all members for their newest accepted votes. Every answered write is chosen, so a majority has its
-//! vote or a later one on stable storage, and any two majorities share a member. The highest decree in the answers of a
-//! majority is therefore late enough. Legacy replicas answer the same question in every version [PROTO-48].
+//! The replica asks all members for their newest accepted votes. Every answered write is chosen, so a majority has its vote or a later one
+//! on stable storage, and any two majorities share a member. The highest decree in the answers of a majority is therefore late enough.
+//! Legacy replicas answer the same query in every version [PROTO-48].
 //!
-//! A primary knows what was chosen under its own ballot, so it uses only the decrees of members that have promised a
-//! higher ballot. With a [lease](super::lease) it asks nobody. Without votes in flight, it first asks only the members
-//! that formed its majority last time. Further answers would come too late to count, and would delay the next round.
+//! A primary knows what was chosen under its own ballot, so it uses the decree in an answer only if the member has promised a higher
+//! ballot. With a [lease](super::lease), the primary sends no query. Without votes in flight, it first queries only the members that formed
+//! the last majority. Answers from the other members would come too late to count, and would delay the next round.
 //!
 //! A secondary normally learns that its newest vote is chosen from the vote for the next decree. The primary's answer
 //! also says so, so that a read need not wait for that next vote.
@@ -26,15 +26,14 @@ use crate::wire::{Header, Named, StatusResponse};
 
 /// If the members that were asked first have not answered within this time, all are asked.
 const FIRST_CHOICE: Duration = Duration::from_millis(4);
-/// Once in this many rounds, the question goes to all members at once, because another member may have become the
-/// quickest.
+/// Once in this many rounds, the read index query goes to all members at once, because another member may have become the quickest.
 const ALL_EVERY: u64 = 64;
 
 /// The number of a read. Later reads have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
 
-/// One question to all members, for all reads that began before it.
+/// One read index query to the members. It serves all reads that began before the query was sent.
 #[derive(Debug)]
 struct Round {
     /// The last read that this round covers.
@@ -66,19 +65,19 @@ impl Round {
     }
 }
 
-/// The reads that wait for their decree.
+/// The reads that wait for their read index to pass.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndex {
     /// The last read, if it began after the last query was sent.
     waiting: Option<ReadToken>,
-    /// The questions whose decree has not passed yet, by their number.
+    /// The read index queries whose resulting decree has not passed yet, by query number.
     rounds: BTreeMap<u64, Round>,
-    /// The number of questions so far.
+    /// The number of read index queries so far.
     asked: u64,
     asked_at: Option<Instant>,
     /// The members that had answered when the last round ended.
     quickest: Vec<MemberId>,
-    /// The shortest time between two questions.
+    /// The shortest time between two read index queries.
     interval: Duration,
     found: Option<(ReadToken, Decree)>,
 }
@@ -92,7 +91,7 @@ impl ReadIndex {
         self.interval = interval;
     }
 
-    /// The last read whose decree has passed since the last call, and that decree.
+    /// Takes the newest read whose read index has passed since the last call, and that index.
     pub(super) const fn take_found(&mut self) -> Option<(ReadToken, Decree)> {
         self.found.take()
     }
@@ -121,7 +120,7 @@ impl ReadIndex {
         let (now, passed, configuration) = (cx.now, cx.passed, cx.configuration.number);
         let ReadIndex { waiting, rounds, found, quickest, .. } = self;
         rounds.retain(|_, round| {
-            // A configuration that has changed meanwhile can have chosen later decrees with other members.
+            // If the configuration has changed since the query, other members may have chosen later decrees.
             let is_valid = follows && round.configuration == configuration;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
                 Some(decree) if is_valid => {
@@ -142,7 +141,7 @@ impl ReadIndex {
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        // A round has ended and made room, so the next round for the waiting reads can start in this turn.
+        // A round has ended and made room, so the next round for the waiting reads can start at once.
         if was_full && !self.is_full(cx) {
             self.run(cx, out, proposer);
         }
@@ -152,7 +151,7 @@ impl ReadIndex {
         self.rounds.len() >= cx.settings.limits.read_rounds
     }
 
-    /// Repeats the questions that still need an answer of this member.
+    /// Repeats the read index queries that still need an answer of this member.
     pub(super) fn ask_again(&self, cx: &Context, out: &mut Emitter, member: MemberId) {
         let is_open = |round: &Round| {
             round.decree(cx.others_needed()).is_none() && !round.answers.contains_key(&member)

@@ -14,7 +14,7 @@ use crate::wire::{
     Header, Heartbeat, HeartbeatResponse, InquiryResponse, Named, ReadIndexResponse, StatusResponse, Vote,
 };
 
-/// The messages about leadership that consist of a header.
+/// The messages about leadership that consist of only a header.
 macro_rules! leadership_signal {
     () => {
         Named::Busy(_)
@@ -82,7 +82,7 @@ impl Engine {
             }
             Named::Vote(vote) => self.cache_vote(from, vote),
             message => {
-                // Most turns have one message. The default capacity of four would be too large for the allocator's fast
+                // Most calls of the engine handle one message. The default capacity of four would be too large for the allocator's fast
                 // path.
                 if deferred.is_empty() {
                     deferred.reserve_exact(2);
@@ -203,7 +203,7 @@ impl Engine {
             return;
         }
         self.leadership.heard_vote(&self.cx, vote.ballot());
-        // The cache needs no limit while the acceptor keeps up, because the acceptor then takes all votes in this turn.
+        // The cache needs no limit while the acceptor keeps up, because the acceptor then takes all votes in this call of the engine.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
         self.acceptor.cache_verified(
             &self.cx,

@@ -224,7 +224,7 @@ impl Engine {
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
         // A configuration ends with a decree, and nobody votes in it for a later decree [PROTO-23].
         let first = Decree(join.header.decree.0.wrapping_add(1));
-        // A deposed primary may have had linked votes in flight beyond that last decree, so only passed decrees count.
+        // A deposed primary may have had linked votes in flight beyond the configuration's last decree, so only passed decrees count.
         let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
         let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
         if contradicted {

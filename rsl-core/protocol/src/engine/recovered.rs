@@ -58,7 +58,7 @@ pub struct Recovered {
 /// A checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointInfo {
-    /// It holds the state after this decree.
+    /// The checkpoint holds the state after this decree.
     pub decree: Decree,
     /// File size in bytes; 0 when unknown.
     pub size: u64,
@@ -69,8 +69,8 @@ pub struct CheckpointInfo {
 pub struct LogFileInfo {
     /// The decree in its file name.
     pub name: Decree,
-    /// The decrees of its first and last vote.
+    /// The decrees of the file's first and last vote.
     pub votes: Option<(Decree, Decree)>,
-    /// The total length of its records, in bytes.
+    /// The total length of the file's records, in bytes.
     pub len: u64,
 }

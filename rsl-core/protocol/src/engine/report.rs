@@ -46,14 +46,14 @@ pub enum Report {
     Contradicted {
         /// The member.
         member: MemberId,
-        /// What it reports.
+        /// What the member reports.
         claim: Claim,
     },
     /// The engine has acted several times on what this member reports, without success [HARD-391].
     Unproved {
         /// The member.
         member: MemberId,
-        /// What it reports.
+        /// What the member reports.
         claim: Claim,
     },
 }

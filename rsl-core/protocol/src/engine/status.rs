@@ -15,7 +15,7 @@ use crate::wire::{LogRange, Message, Reach};
 pub struct Status {
     /// The role.
     pub role: Role,
-    /// Whether the application knows that this replica is the primary. Trails `role` [PROTO-128].
+    /// Whether the application knows that this replica is the primary. It lags behind `role` [PROTO-128].
     pub is_primary: bool,
     /// The protocol version that the replica speaks.
     pub version: ProtocolVersion,
@@ -58,11 +58,11 @@ pub struct Status {
 /// A peer's newest acknowledgement of a vote [PROTO-185].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerVote {
-    /// When it arrived.
+    /// When the acknowledgement arrived.
     pub at: Instant,
     /// The highest decree that the peer has accepted.
     pub decree: Decree,
-    /// The payload of its newest answer.
+    /// The payload of the peer's newest answer.
     pub payload: u64,
 }
 
@@ -97,7 +97,7 @@ impl Engine {
         (self.cx.accepted.position(), self.cx.configuration.number)
     }
 
-    /// How far the durable log reaches.
+    /// How far the durable log extends.
     #[must_use]
     pub fn reach(&self) -> Reach {
         self.cx.reach()
@@ -148,20 +148,19 @@ impl Engine {
         self.admission.mark()
     }
 
-    /// Whether the directory may lack something, so that this replica does not vote. [`waits_for`](Self::waits_for) has the
-    /// reason.
+    /// Whether the directory may lack promises or votes, so that this replica does not vote. [`waits_for`](Self::waits_for) has the reason.
     #[must_use]
     pub const fn must_relearn(&self) -> bool {
         self.admission.is_pending()
     }
 
-    /// The highest decree that the directory is known to have had, and has to learn again.
+    /// The highest decree that this replica is known to have held, and has to learn again.
     #[must_use]
     pub fn has_held(&self) -> Decree {
         self.admission.has_held()
     }
 
-    /// Why this replica does not vote although it is a member. `None` if its directory is sound.
+    /// Why this replica does not vote although it is a member. `None` if its log is complete.
     #[must_use]
     pub fn waits_for(&self) -> Option<Wait> {
         if self.admission.is_pending() {
@@ -238,15 +237,15 @@ impl Engine {
         Message::inquiry(version, 0)
     }
 
-    /// The introductions: messages for the learn ports of the members that have answered `question_for_newcomers` from
-    /// a new directory. Each message lets its receiver vote in the next configuration, whatever fails meanwhile. `None`
-    /// until a vote that was proposed after the answers is chosen.
+    /// Messages for the learn ports of the added members that have answered `question_for_newcomers` and have a new data directory. Each
+    /// message (an introduction) lets its receiver vote in the next configuration, despite any failure before then. `None` until a vote
+    /// that was proposed after the answers is chosen.
     #[must_use]
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         self.admission.introductions(&self.cx)
     }
 
-    /// The proposed members that would not take part, as this primary sees it. A member without a probe was not asked.
+    /// The proposed members that would not take part, as this primary sees it. A member that is missing from `probes` was not queried.
     #[must_use]
     pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
         let absence = |node: &Node| {

@@ -9,20 +9,19 @@ use super::leadership::{Candidacy, Reason, Tenure};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Message, Named, Placement};
 
-/// The events that wait for their step of the turn. The lists are empty between turns, and keep their memory.
+/// The events that are handled later in the same call of the engine. The lists are empty between calls, and keep their memory.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     commands: Vec<Command>,
     messages: Vec<(Origin, Named)>,
 }
 
-/// Keeps an emptied list for the next turn, which saves an allocation. A list that a burst has made large is dropped
-/// instead.
+/// Keeps an emptied list for the next call of the engine, which saves an allocation. A list that a burst has made large is dropped instead.
 fn kept<T>(list: Vec<T>) -> Vec<T> {
     if list.capacity() <= 16 { list } else { Vec::new() }
 }
 
-/// The earliest of these times. Every turn calls this, so it compares plain numbers, which needs no branches.
+/// The earliest of these times. This runs in every call of the engine, so it compares plain numbers to avoid branches.
 #[inline]
 fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
     let first = times.iter().fold(u64::MAX, |first, at| first.min(at.map_or(u64::MAX, |at| at.0)));
@@ -30,7 +29,7 @@ fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
 }
 
 impl Engine {
-    /// Runs one turn, and adds all its results to `output`. `now` never goes backwards.
+    /// Handles the events and the due timers (one turn), and adds all its results to `output`. `now` never goes backwards.
     pub fn handle(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         let last = self.cx.log.last();
         self.run_turn(now, &mut events, &mut output.effects);
@@ -113,8 +112,8 @@ impl Engine {
         self.out.swap(effects);
     }
 
-    /// Handles status queries, completions and link states at once [PROTO-48]. Puts votes into the cache, and sorts the
-    /// rest for the later steps of the turn.
+    /// Handles status queries, completions and link states at once [PROTO-48]. Puts votes into the cache, and the remaining events into
+    /// `deferred`.
     pub(super) fn take_event(&mut self, event: Event, deferred: &mut Deferred) {
         match event {
             Event::Read(read) => self.reads.begin(read),
@@ -160,7 +159,7 @@ impl Engine {
             Event::Refuted(yes) => self.on_refuted(yes),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
-                // This append may have made durable the vote that a due checkpoint waits for. Save before the next proposal puts another
+                // A due checkpoint may have been waiting for this append to become durable. Save before the next proposal puts another
                 // record into the log [XFER-34].
                 self.checkpoints.request_save(
                     &self.cx,
@@ -294,7 +293,7 @@ impl Engine {
         }
     }
 
-    /// A change of the configuration drops the messages that the turn has not handled yet [PROTO-52].
+    /// A change of the configuration drops the messages that have not been handled yet [PROTO-52].
     fn on_messages(&mut self, messages: &mut Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
         for (from, message) in messages.drain(..) {
@@ -342,7 +341,7 @@ impl Engine {
         self.bootstrap.run_timer(&self.cx, &mut self.out);
     }
 
-    /// The latest time for the next turn, even without input.
+    /// The latest time for the next call of the engine, even without input.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.cx.stopped {
@@ -381,7 +380,7 @@ impl Engine {
         earliest(timers)
     }
 
-    /// Whether the last turn has left work for another turn, which has to follow at once.
+    /// Whether work is left over, so that the engine has to be called again at once.
     fn has_work(&self) -> bool {
         let accepts = !self.has_log_backlog();
         let demotion = self.cx.role != Role::Primary

@@ -19,8 +19,8 @@ pub(super) struct CachedVote {
     pub(super) was_kept: bool,
 }
 
-/// The votes in the order of arrival. They wait while the replica is Initializing or its log has a backlog. Otherwise
-/// every turn handles them all [PROTO-51].
+/// The votes in the order of arrival. They wait while the replica is Initializing or its log has a backlog. Otherwise every call of the
+/// engine handles them all [PROTO-51].
 #[derive(Debug)]
 pub(super) struct VoteCache {
     votes: VecDeque<CachedVote>,

@@ -42,9 +42,9 @@ impl Default for Window {
 /// The part of the log between the last passed decree and the newest vote.
 #[derive(Debug, Default)]
 pub(super) struct LogWindow {
-    /// Whether this replica, as primary, may switch the set to linked votes.
+    /// Whether this replica, as primary, may switch the set to linked votes (version 7), which allow several votes in flight.
     begins: bool,
-    /// The newest vote that its primary has reported as chosen. This replica may receive the vote itself later.
+    /// The newest vote that the primary has reported as chosen. This replica may receive the vote itself later.
     chosen: Option<Position>,
     /// The accepted votes that have not passed, except the newest. Empty by the rules of versions 1 to 6.
     unpassed: VecDeque<Vote>,
@@ -66,13 +66,13 @@ impl Newest {
         Newest { position: vote.position(), is_linked: vote.is_linked() }
     }
 
-    /// Whether the linked vote at `vote` is an earlier vote of the same primary. The log then holds that vote, or its
+    /// Whether the linked vote at `vote` comes from the same primary as `self`, and is earlier. If so, the log holds that vote, or its
     /// value under another ballot, because only a higher ballot replaces votes [V7-12].
     pub(super) fn includes(&self, vote: Position) -> bool {
         vote.ballot == self.position.ballot && vote.decree < self.position.decree
     }
 
-    /// Whether this newest vote makes up for the vote at `missing`, which a damaged log has lost.
+    /// Whether a log that ends with this vote has recovered or superseded the lost vote at `missing`.
     pub(super) fn covers(&self, missing: Position) -> bool {
         let own = self.position;
         // A linked vote for a later decree may still have a lower ballot than the missing vote, so its ballot has to be
@@ -82,8 +82,8 @@ impl Newest {
             || (own.decree == missing.decree && is_newer)
     }
 
-    /// Whether a replica with this newest vote is behind a replica whose newest vote is `other`, and so must not lead
-    /// it [V7-16].
+    /// Whether a replica whose newest vote is `self` is behind a replica whose newest vote is `other`. If so, the first replica must not
+    /// become the primary of the second [V7-16].
     pub(super) fn is_behind(&self, other: &Newest) -> bool {
         let (own, other_position) = (&self.position, &other.position);
         if self.is_linked && other.is_linked {
@@ -186,14 +186,14 @@ impl LogWindow {
         self.last_passed.as_ref().is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
     }
 
-    /// The ballot of the last passed decree in the log, if the log holds a re-proposal from after that decree had
-    /// passed. No record says that the decree had passed, so a replay would refuse a following vote with a lower
-    /// ballot [V7-21].
+    /// The ballot of a re-proposal of the last passed decree, if one was logged after that decree had passed. The log does not show that
+    /// the decree had already passed, so recovery would reject a following vote with a lower ballot [V7-21].
     pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
         self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
 
-    /// Makes room for a linked vote: keeps the newest vote if it has not passed, and drops all that `vote` replaces.
+    /// Prepares the window for the linked vote at `vote`. Keeps the previous newest vote if it has not passed, and drops the votes that
+    /// `vote` replaces.
     pub(super) fn make_room(&mut self, cx: &Context, vote: Position) {
         let decree = vote.decree;
         assert!(decree >= cx.passed, "what has passed remains");
@@ -215,8 +215,8 @@ impl LogWindow {
         self.unpassed.pop_front_if(|vote| vote.decree() < decree)
     }
 
-    /// Removes the vote of `decree` from the window, because the primary passes that vote itself, with the tokens of
-    /// its requests.
+    /// Removes the vote of `decree` from the window, because the primary hands that vote to the application directly, together with the
+    /// request tokens.
     pub(super) fn take_unpassed(&mut self, decree: Decree) {
         self.unpassed.pop_front_if(|vote| vote.decree() == decree);
     }

@@ -1,4 +1,4 @@
-//! A candidate collects promises, repeats its Prepare, and gives up (phase 1).
+//! A candidate collects promises, and resends its Prepare until it wins or gives up (phase 1).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -89,7 +89,7 @@ impl Leadership {
             return;
         }
         let reported = promise.vote.position();
-        // The log of a candidate with a linked vote holds all that is chosen [V7-17].
+        // If the candidate's newest vote is linked, its log already holds every chosen vote [V7-17].
         let is_linked = candidate.freshest.is_linked();
         if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
             return;
@@ -132,7 +132,7 @@ impl Leadership {
         }
     }
 
-    /// Gives the candidate more time while a long message moves. A promise carries the member's last vote, which may be
+    /// Gives the candidate more time while a long message is being transmitted. A promise carries the member's last vote, which may be
     /// long.
     pub(super) fn prolong_candidacy(&mut self, cx: &Context) {
         if let Some(candidate) = &mut self.candidate {
@@ -162,9 +162,8 @@ impl Leadership {
         }
         if resend_due {
             let message = Named::Prepare(candidate.prepare.clone());
-            // A peer may have missed the Prepare. The usual rule waits until no message has gone to the peer
-            // for a while, and the Joins of every second would prevent that [PROTO-150]. So the Prepare is also
-            // resent after twice that time, whatever else was sent.
+            // A peer may have missed the Prepare. Normally it is resent only after no message has gone to the peer for a while, but Joins
+            // go out every second [PROTO-150]. So the Prepare is also resent after twice that wait, whatever else was sent.
             let unheard = candidate.sent_at + cx.settings.receive_timeout;
             let has_promised = |member: &MemberId| candidate.promises.contains(member);
             let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
@@ -178,8 +177,8 @@ impl Leadership {
             let resend_at = cx.now + self.next_pause(cx, RESEND_INTERVAL);
             if let Some(candidate) = &mut self.candidate {
                 candidate.resend_at = resend_at;
-                // `sent_at` advances only now. A resend to a disconnected peer is due sooner, and if it advanced
-                // `sent_at`, the connected peers would never become due.
+                // Advance `sent_at` only when the resend was due for all peers. Resends to disconnected peers are more frequent. If they
+                // advanced `sent_at`, the connected peers would never get a resend.
                 if cx.now >= unheard + cx.settings.receive_timeout {
                     candidate.sent_at = cx.now;
                 }

@@ -18,7 +18,7 @@ use crate::types::{Ballot, MemberId, RareBranch};
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
 impl Leadership {
-    /// The pause before the next try of a step, which is `usual` at most.
+    /// The pause before a step of an election is retried. It is at most `usual`.
     pub(super) fn next_pause(&mut self, cx: &Context, usual: Duration) -> Duration {
         if !cx.settings.fast_failover {
             return usual;
@@ -36,8 +36,8 @@ impl Leadership {
         }
     }
 
-    /// A vote has arrived. A replica that catches up gets no heartbeats, so only votes show it that the primary lives.
-    /// They may be a `heartbeat_interval` apart.
+    /// A vote has arrived. A replica that catches up gets no heartbeats, so votes are its only sign that the primary is alive. Votes may be
+    /// a `heartbeat_interval` apart.
     pub(in crate::engine) fn heard_vote(&mut self, cx: &Context, ballot: Ballot) {
         if cx.settings.fast_failover && cx.role == Role::Initializing && ballot >= cx.promised {
             self.live_primary = Some((ballot.member, cx.now + cx.settings.heartbeat_interval));
@@ -68,7 +68,7 @@ impl Leadership {
         self.closed.insert(member);
     }
 
-    /// Handles the connections that have closed since the last turn.
+    /// Handles the connections that have closed since the last call of the engine.
     pub(in crate::engine) fn on_closed_connections(&mut self, cx: &Context, subscription: &mut Subscription) {
         if self.closed.is_empty() {
             return;
@@ -100,8 +100,7 @@ impl Leadership {
         self.pause = Duration::ZERO;
     }
 
-    /// Whether the pre-vote, which is the status round, fails: its answers show that an election would depose a primary
-    /// that other members follow.
+    /// Whether the status round, which serves as the pre-vote, shows that an election would depose a primary that other members follow.
     pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
         let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
         cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()

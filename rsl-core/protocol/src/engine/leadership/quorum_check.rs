@@ -26,7 +26,7 @@ pub(in crate::engine) enum Tenure {
 /// What a primary knows about its majority and its log. It checks both every second while a vote or a log
 /// record waits.
 ///
-/// Each check counts at most two seconds. Otherwise a process that was suspended would step down when it
+/// Each check adds at most two seconds to the measured waiting time. Otherwise a process that was suspended would step down when it
 /// resumes.
 #[derive(Debug, Default)]
 pub(super) struct QuorumCheck {
@@ -51,7 +51,7 @@ impl QuorumCheck {
 }
 
 impl Leadership {
-    /// A vote is proposed. If no log record was pending before it, the next check counts from now.
+    /// Called when a vote is proposed. If no log record was pending before that vote, the next check measures its time from now.
     pub(in crate::engine) fn start_quorum_check(&mut self, cx: &Context) {
         if cx.log.all_durable() {
             self.check.checked_at = cx.now;

@@ -7,7 +7,7 @@ use crate::engine::context::Context;
 use crate::engine::subscription::Subscription;
 use crate::types::{Instant, MemberId};
 
-/// How long a founder leaves the first election to each founder with a higher id.
+/// How long a founder delays its first election, per founder with a higher id.
 const FOUNDERS_TURN: Duration = Duration::from_millis(300);
 
 /// The time at which a secondary starts a status round, unless a newer vote arrives first. An election may follow the round. `None`: never.
@@ -38,9 +38,8 @@ pub(in crate::engine) enum Reason {
     Following,
     /// A status round has ended, and the youngest vote in its answers has this age [PROTO-117].
     StatusRound { age: Duration },
-    /// This replica has founded the set. All founders finish at about the same time, and the Prepare of a slower
-    /// founder would depose the winner. So the founders take turns. The highest id goes first, because no other first
-    /// ballot exceeds its own [V7-57].
+    /// This replica has founded the set. All founders finish at about the same time, and the Prepare of a slower founder would depose the
+    /// winner. So the founders take turns. The highest id goes first, because that founder has the highest first ballot [V7-57].
     Founded,
     /// No other member votes, so there is nobody to wait for.
     SoleVoter,

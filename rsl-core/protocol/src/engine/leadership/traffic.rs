@@ -1,5 +1,4 @@
-//! Long messages on slow links. While the bytes of a long message move, no timer treats the lack of other messages as a
-//! failure.
+//! Long messages on slow links. While a long message is being transmitted, no timer treats the lack of other messages as a failure.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +14,7 @@ use crate::wire::Named;
 
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
-    /// The peers with which a long message has advanced since the last turn.
+    /// The peers that have sent or received part of a long message since the last call of the engine.
     moving: BTreeSet<MemberId>,
     /// The earliest time to send the next `Busy` signal.
     signal_at: Instant,
@@ -34,7 +33,7 @@ impl Leadership {
         self.traffic.moving.insert(member);
     }
 
-    /// Takes a peer with which a long message has advanced since the last turn.
+    /// Removes and returns one of the peers whose long message has made progress since the last call of the engine.
     pub(in crate::engine) fn take_traffic(&mut self) -> Option<MemberId> {
         self.traffic.moving.pop_first()
     }
@@ -52,8 +51,8 @@ impl Leadership {
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
         self.prolong_candidacy(cx);
-        // A member whose own transfer is complete hears nothing while the primary or candidate waits for the others.
-        // `Busy` keeps that member from starting an election.
+        // A member that has finished its long message hears nothing while the primary or candidate waits for slower members. `Busy` keeps
+        // that member from starting an election.
         let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
         if is_awaited && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);

@@ -82,7 +82,7 @@ impl Learning {
         let before = vote.decree().previous();
         let is_linked = match self.pending.back() {
             Some(last) => vote.is_linked_to(last),
-            // The vote before the first linked one has passed, so it has the same value under every later ballot.
+            // The decree before the first linked vote has passed, so that decree has the same value under every later ballot.
             None => self.same_value == Some(before) && vote.chosen_before() == before,
         };
         if is_linked {
@@ -99,8 +99,8 @@ impl Learning {
             return Err(Learned::Unproved);
         }
         RareBranch::LearnedOverReproposal.reached();
-        // The pending votes are chosen. This replica's own copies of them may have higher ballots. It keeps those
-        // copies, so that a crash in the middle of logging the pending votes does not lower the ballots.
+        // The pending votes are chosen. This replica's own copies of them may have higher ballots. The replica keeps its own copies, so
+        // that a crash while it logs the pending votes does not lower the ballots.
         let own = |pending: &Vote| window.vote_at(cx, pending.decree()).filter(|own| own.same_value(pending));
         let after = self.pending.iter().skip(1).chain([vote]);
         let held = self.pending.iter().map_while(own).zip(after).enumerate();
@@ -113,8 +113,8 @@ impl Learning {
 /// Whether `vote` may directly follow this replica's own votes, without a pending vote in between.
 fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
     let decree = vote.decree();
-    // This replica's previous vote may be a re-proposal, whose ballot differs from the ballot that is named by the links of both `vote` and
-    // this replica's vote for the same decree.
+    // Compare the link of `vote` with the link of this replica's vote for the same decree. The preceding vote in this log may be a
+    // re-proposal, with a different ballot than the two links name.
     let has_same_link = window.vote_at(cx, decree).is_some_and(|own| own.link() == vote.link())
         && window.vote_at(cx, decree.previous()).is_some_and(|before| vote.may_follow(before));
     decree <= cx.accepted.decree().next() && (window.log_matches(cx, vote) || has_same_link)

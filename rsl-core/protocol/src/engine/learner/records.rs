@@ -18,7 +18,7 @@ pub(in crate::engine) enum Learned {
     Continue,
     /// The transfer has reached the votes in the cache.
     Done,
-    /// The rest of the source's log depends on its checkpoint.
+    /// The rest of the source's log cannot be used without the source's checkpoint.
     Unproved,
     Failed(&'static str),
 }
@@ -35,9 +35,8 @@ impl Learner {
         if record.header().configuration != cx.configuration.number {
             return Err("a record of another configuration");
         }
-        // A vote was proposed by a primary, so its ballot is valid however high it is. A promised ballot may
-        // come from any faulty candidate, so it must be plausible, unless this replica knows no ballot to
-        // compare with [HARD-306].
+        // Only a primary proposes votes, so a vote's ballot is valid however high it is. A promised ballot may come from any faulty
+        // candidate, so it must be plausible, unless this replica knows no ballot to compare with [HARD-306].
         let asks = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
         if position.ballot.id > MAX_BALLOT_ID || asks && !acceptor.is_plausible(cx, position.ballot) {
             return Err("an implausible ballot");
@@ -48,8 +47,8 @@ impl Learner {
         Ok(())
     }
 
-    /// Returns false if the record builds on a vote that contradicts the accepted vote. Accepting that record would
-    /// pass the wrong value [DEC-21].
+    /// Returns false if the record builds on a vote that contradicts the accepted vote. Accepting that record would commit the wrong
+    /// value [DEC-21].
     fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
         let Some(learning) = &mut self.learning else { return true };
         if let Record::Vote(vote) = record
@@ -61,7 +60,7 @@ impl Learner {
         learning.conflict.is_none() || matches!(record, Record::Prepare(_))
     }
 
-    /// The stream has brought a decision. Its next vote follows the newest accepted one.
+    /// Records that the transfer has delivered a reconfiguration decision. The next fetched vote has to follow the newest accepted vote.
     pub(in crate::engine) fn note_decision(&mut self, cx: &Context) {
         if let Some(learning) = &mut self.learning {
             learning.last = Some(cx.accepted.position());
@@ -79,7 +78,7 @@ impl Learner {
             let learning = self.learning.as_mut().ok_or(Learned::Continue)?;
             learning.follow_stream(cx, window, vote)
         } else if cx.accepted.is_linked() {
-            // Unlinked votes come before all linked votes, so this vote is old.
+            // In a log, votes without a `Link` come before all linked votes, so this vote is old.
             Err(Learned::Continue)
         } else {
             self.take_unlinked(cx, vote)
@@ -93,8 +92,8 @@ impl Learner {
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
             None if position.decree == current.decree || follows_zero => true,
-            // The source's log begins after the end of this replica's log. The source's first vote has to fit as a vote
-            // from the primary would.
+            // The source's log begins after the end of this replica's log. The source's first vote has to follow this replica's newest
+            // vote, just like a vote from the primary.
             None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
             None => cx.settings.stores_state,
             Some(last) => {
@@ -126,8 +125,8 @@ impl Learner {
         }
         let mut taken = VecDeque::with_capacity(2);
         if !position.is_next(&current) {
-            // The next decree comes under a higher ballot than that of the log. A vote in between keeps the log in order. This replica
-            // never acknowledges that synthetic vote [XFER-16].
+            // The next decree has a higher ballot than the log's newest vote. This replica inserts a synthetic vote between the two, to
+            // keep the log in order. It never acknowledges that vote [XFER-16].
             RareBranch::SyntheticVote.reached();
             let cookie = vote.cookie().clone();
             let filler = if follows_zero {

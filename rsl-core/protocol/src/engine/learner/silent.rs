@@ -11,16 +11,16 @@ pub(super) struct SilentSources {
     members: Vec<(MemberId, Instant)>,
     /// When the last silent source was added.
     added_at: Option<Instant>,
-    /// The last silent source, if it was given up for an election before its timeout.
+    /// The last silent source, if its transfer was abandoned for an election before the transfer timed out.
     given_up: Option<MemberId>,
-    /// The last source that was given up for an election, even if it has been asked again since.
+    /// The last source whose transfer was abandoned for an election, even if another transfer from it has begun since.
     spared: Option<MemberId>,
     wait: Wait,
 }
 
-/// The first answers decide a status round, and a silent source may well be the quickest to answer. So the learner
-/// waits one round for better sources. The next round waits only for a source that is as good as the best one of that
-/// round.
+/// The wait for a better transfer source. The first answers decide a status round, and a source that went silent in a transfer may answer
+/// first. So the learner waits one round for better sources. In the next round, it accepts any source that is as good as the previous
+/// round's best.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wait {
     /// The best rank among the sources of the last round. A lower rank is better.
@@ -33,11 +33,12 @@ impl SilentSources {
         self.ask(member);
         // This is enough time for the other members to find the source silent too, and for an election without it.
         let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
-        // The sources that are still avoided are now avoided for as long as the new source. Otherwise two silent sources would take turns.
+        // Extend the time for which the earlier silent sources are avoided. Otherwise this replica would alternate between two silent
+        // sources.
         self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
         self.members.push((member, until));
         self.added_at = Some(cx.now);
-        // An inviter need not be a member, so the entries of non-members have a limit.
+        // A source that has sent an invitation may be a non-member, so limit the number of entries for non-members.
         let is_other = |(silent, _): &(MemberId, Instant)| !cx.peers.contains_key(silent);
         let others = self.members.iter().filter(|known| is_other(known)).count();
         let excess = others.saturating_sub(cx.settings.limits.non_members);
@@ -47,8 +48,8 @@ impl SilentSources {
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.given_up = Some(member);
-        // The source may have had no time to answer. So the first time, it ranks before the sources that were silent
-        // for a whole timeout.
+        // The source may have had no time to answer. So when its transfer is abandoned for the first time, it is still preferred to the
+        // sources that timed out.
         if self.spared.replace(member) != Some(member) {
             self.members.rotate_right(1);
         }
@@ -71,14 +72,14 @@ impl SilentSources {
         self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
     }
 
-    /// A transfer from this member begins.
+    /// Removes `member` from the silent sources, because a new transfer from it begins.
     pub(super) fn ask(&mut self, member: MemberId) {
         self.members.retain(|(silent, _)| *silent != member);
         self.given_up.take_if(|known| *known == member);
         self.wait_anew();
     }
 
-    /// Lets the next round wait for better sources again, because the last wait has ended with a result.
+    /// Lets the next status round wait for better transfer sources again, because the last wait had a result.
     pub(super) const fn wait_anew(&mut self) {
         self.wait = Wait { last_round: None, this_round: None };
     }
@@ -87,8 +88,8 @@ impl SilentSources {
         self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
     }
 
-    /// The candidates that were not silent, or else the candidate whose silence is the oldest. Returns `None` if the
-    /// round should wait, because more answers `may_come`.
+    /// The best transfer sources among `candidates`: those that have not gone silent, or else the one that went silent longest ago. Returns
+    /// `None` if the status round should wait for a better source. `may_come` says that more answers may arrive.
     pub(super) fn best(&mut self, mut candidates: Vec<Answer>, may_come: bool) -> Option<Vec<Answer>> {
         let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();

@@ -23,12 +23,12 @@ struct Run {
     refused: u64,
 }
 
-/// A batch in a vote.
+/// The place of a forwarded batch in a vote.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Share {
     pub(in crate::engine) member: MemberId,
     pub(in crate::engine) id: BatchId,
-    /// The index of its first request.
+    /// The index of the batch's first request.
     pub(in crate::engine) first: u32,
 }
 
@@ -47,7 +47,7 @@ impl Proposer {
         own.map(|share| (share.id, share.first)).collect()
     }
 
-    /// For each run of `member`, the last batch that this primary may have proposed. It has proposed no later batch of
+    /// For each run (process lifetime) of `member`, the last batch that this primary may have proposed. It has proposed no later batch of
     /// that run.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
         let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
@@ -57,7 +57,7 @@ impl Proposer {
         self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
     }
 
-    /// Whether the primary knows this run of `member` already, or has room to remember one more run in this term.
+    /// Whether the primary knows this run (process lifetime) of `member` already, or has room to remember one more run in this term.
     pub(in crate::engine) fn has_room_for_run(&self, cx: &Context, member: MemberId, run: u64) -> bool {
         let Taken(taken) = &self.taken;
         taken.contains_key(&(member, run))

@@ -19,7 +19,7 @@ pub(super) struct QueuedVote {
     pub(super) requests: Vec<Bytes>,
     /// The forwarded batches among the requests.
     pub(super) shares: Vec<Share>,
-    /// The calls of the application that wait for it.
+    /// The calls of the application that wait for this vote.
     pub(super) proposal: Proposal,
     /// The new member set, if this vote changes the configuration.
     pub(super) members: Option<Arc<MemberSet>>,

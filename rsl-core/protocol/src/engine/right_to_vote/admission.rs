@@ -1,12 +1,12 @@
 //! Admission decides when a replica may vote, if its data directory may have lost promises or votes [HARD-395].
 //!
-//! An acceptor that forgets can break consensus, and an empty directory cannot tell whether it is new or wiped. The rule:
-//! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
-//! `admission/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
+//! An acceptor that forgets can break consensus, and a member cannot tell whether its empty directory is new or wiped. The rule: **a member
+//! votes in a configuration only when it holds everything that it may have promised or accepted there.** `admission/rule.rs` lists the
+//! evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
 //!
-//! After a restart, the votes that the replica has learned must not be mistaken for its own history. A legacy program
-//! must not vote with the directory either. So the driver marks the directory at its first start (`promise.dat`), and
-//! the replica votes only after the mark is gone.
+//! After a restart, the votes that the replica has learned must not be mistaken for votes that it held before the loss. A legacy program
+//! must not vote with the directory either. So the driver marks the directory at its first start (`promise.dat`), and the replica votes
+//! only after the mark is gone.
 
 mod newcomers;
 mod progress;
@@ -62,7 +62,7 @@ struct Vouched {
     asked: u64,
 }
 
-/// The state of a directory that may have lost promises or votes, and the evidence that it has gathered.
+/// The state of a replica that may have lost promises or votes, and the evidence that it has gathered.
 #[derive(Debug)]
 struct Loss {
     /// How far the log once reached, according to the directory's own files.
@@ -71,7 +71,7 @@ struct Loss {
     known_from: Option<u32>,
     vouched: Option<Vouched>,
     founding: Founding,
-    /// The highest configuration that this directory has heard of. The mark in `promise.dat` stores it.
+    /// The highest configuration number that this replica has heard of. It is stored in `promise.dat`.
     heard_of: u32,
     /// The configuration that the answers are about.
     configuration: u32,
@@ -95,7 +95,7 @@ struct Loss {
     callers: BTreeMap<MemberId, Instant>,
     /// The last Prepare in this configuration. It is kept because its candidate would resend it only after seconds.
     prepare: Option<(Origin, Prepare)>,
-    /// Set once nothing is missing any more. The directory may vote when this append is durable.
+    /// Set once no data is missing any more. The replica may vote when this append is durable.
     ends_at: Option<AppendSeq>,
     /// When to tell the operator what this replica waits for. `reported` is what the operator was told last.
     report_at: Instant,
@@ -103,7 +103,7 @@ struct Loss {
 }
 
 impl Loss {
-    /// The possible loss of data that the recovered files show, if any. Takes the mark of that loss out of `disk.relearn`.
+    /// Returns a `Loss` if the recovered directory is empty, or is marked as having lost data. Removes such a marker from `disk.relearn`.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set has a checkpoint 0, which contains only the members.
@@ -114,7 +114,7 @@ impl Loss {
         (is_empty || mark.is_some()).then(|| Loss::new(mark, disk.voting_configuration.number, run, now))
     }
 
-    /// A new loss. The numbers of its inquiries count from `asked`.
+    /// Starts to track a possible loss of data. Inquiries are numbered from `asked` on.
     fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
         Loss {
             proved: Progress::default(),
@@ -140,7 +140,7 @@ impl Loss {
     }
 }
 
-/// The records that the directory may have lost, and the progress that it has recorded.
+/// Decides whether this replica may vote. Tracks the records that it may have lost, and the progress that it has recorded.
 #[derive(Debug)]
 pub(in crate::engine) struct Admission {
     /// If a part of the history is missing: the newest vote that this replica is known to have accepted. The replica does not vote before
@@ -151,12 +151,12 @@ pub(in crate::engine) struct Admission {
     newcomers: Newcomers,
     /// What was last written to the progress file.
     noted: Noted,
-    /// Whether the directory last got its right to vote as a founder.
+    /// Whether this replica last got its right to vote as a founder.
     has_founded: bool,
-    /// When the replica started, if its log seemed complete then; `None` once the replica participates. Until then, no member has confirmed
-    /// that the directory is not an old copy.
+    /// When the replica started, if its log seemed complete then; `None` once the replica participates. While this is set, the data
+    /// directory may still turn out to be an old copy.
     unconfirmed_since: Option<Instant>,
-    /// The newest vote of each non-voting member whose last answer, while this directory is unconfirmed, was ahead.
+    /// The newest vote of each non-voting member that was ahead in its last answer. Recorded only while `unconfirmed_since` is set.
     ahead: BTreeMap<MemberId, Newest>,
 }
 
@@ -174,7 +174,7 @@ impl Admission {
         }
     }
 
-    /// Whether the directory may lack something, so that this replica does not vote yet.
+    /// Whether the directory may lack promises or votes, so that this replica does not vote yet.
     pub(in crate::engine) const fn is_pending(&self) -> bool {
         self.loss.is_some() || self.relearn.is_some()
     }
@@ -211,13 +211,13 @@ impl Admission {
         self.unconfirmed_since = None;
     }
 
-    /// The position that the directory has to record as missing.
+    /// The log position that has to be recorded as missing in the data directory.
     pub(in crate::engine) fn mark(&self) -> Option<Position> {
         let loss = self.loss.as_ref()?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
-    /// Records how far the log once reached, according to the progress file. Call this before the engine's first turn.
+    /// Records how far the log once reached, according to the progress file. Call this before the engine handles its first event.
     pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
             loss.proved = progress;
@@ -238,8 +238,8 @@ impl Admission {
         let mark = Some(Promise::all_lost(number));
         // The loss happened before this replica started, so the answers to all inquiries since the start are valid.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
-        // The loss is larger than the files have shown. So the newest vote that they name no longer limits the loss, and an admission based
-        // on that vote is void.
+        // More was lost than the files showed. So recovering the newest vote that the files name is no longer enough, and a pending
+        // permission to vote is cancelled.
         (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
@@ -264,7 +264,7 @@ impl Admission {
         }
     }
 
-    /// The directory has joined another set, so whatever its files proved about the previous set is void [V7-55].
+    /// This replica has joined another set, so what its files recorded about the previous set no longer applies [V7-55].
     pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
@@ -312,8 +312,8 @@ impl Admission {
             Some(newest.position).filter(|vote| leads && vote.ballot == promised),
         );
         let known = loss.answers.get(&header.member).copied();
-        // The first answer of a member with a complete log is enough. Otherwise this replica might never catch up with a primary under
-        // load.
+        // For a member with a complete log, keep its first answer. If each new answer raised the target, this replica might never catch up
+        // with a primary under load.
         if let Some(first) = loss.answers.get_mut(&header.member)
             && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
             && first.doubt.or(doubt).is_none()
@@ -329,7 +329,7 @@ impl Admission {
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
         if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
             // The sender may have lost data too. It may have been a primary that counted an acknowledgement which this replica has
-            // forgotten. Only answers from after the sender's loss are sure to show all that the sender got chosen.
+            // forgotten. Answers from before the sender's loss may miss entries that the sender committed, so ask for those answers again.
             loss.valid_from = loss.asked + 1;
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
@@ -355,7 +355,7 @@ impl Admission {
         }
     }
 
-    /// Remembers who sends messages to a directory that might found a set.
+    /// Records the sender of a message, while this replica might still found a set.
     pub(in crate::engine) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
@@ -375,22 +375,22 @@ impl Admission {
             loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
             (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
             loss.configuration = number;
-            // A sole founder keeps its listening time, because it has listened for messages of other replicas since its start.
+            // A sole founder does not reset `listened`, because it has been listening for other replicas since it started.
             if number > 1 || cx.configuration.members.nodes.len() > 1 {
                 loss.listened = Duration::ZERO;
             }
         }
     }
 
-    /// Keeps a Prepare until the directory may vote.
+    /// Keeps a Prepare until this replica may vote.
     pub(in crate::engine) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
         if let Some(loss) = &mut self.loss {
             loss.prepare = Some((*from, prepare));
         }
     }
 
-    /// Checks whether the directory still lacks anything. The first time that it lacks nothing, returns the kind of evidence for that.
-    /// Until then, tells the operator what the replica waits for.
+    /// Checks whether this replica may still lack data. The first time that nothing is missing, returns the kind of evidence. Until then,
+    /// tells the operator what the replica waits for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,
@@ -445,7 +445,7 @@ impl Admission {
         Some(Prepare { header, cookie: PrimaryCookie::new() })
     }
 
-    /// Lets the directory vote as soon as the present end of the log is durable.
+    /// Lets this replica vote as soon as the present end of the log is durable.
     pub(in crate::engine) const fn admit_when_durable(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             loss.ends_at = Some(cx.log.last());

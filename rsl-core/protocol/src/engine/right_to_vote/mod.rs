@@ -5,40 +5,41 @@
 //! A promise or an acknowledgement counts only if all conditions in the two tables hold. Every crate keeps its part of the rule in a folder
 //! named `right_to_vote`.
 //!
-//! | the directory | or else | decided in |
+//! | the member | or else | decided in |
 //! |---|---|---|
-//! | 1. is this member's, and its small files are true for its log | the start corrects them, or marks a loss | storage: `takeover.rs`; node: `opening.rs` |
-//! | 2. has the identity of a set before it takes that set's records | it waits for its list, or an inviter | here: `identity/` |
-//! | 3. has the list that it has voted with, or a longer one | it waits for a later configuration | node: `opening.rs`, `identity.rs` |
-//! | 4. lacks nothing that its member may have promised or accepted | it is *in doubt*, and only learns | here: `admission.rs` |
+//! | 1. owns the directory, whose small files fit the log | it fixes them or records a loss | storage: `takeover.rs`; node: `opening.rs` |
+//! | 2. has the identity of a set before it takes that set's records | it waits for listed members or an inviter | here: `identity/` |
+//! | 3. has the member list that it voted with, or a longer one | it waits for a later configuration | node: `opening.rs`, `identity.rs` |
+//! | 4. lacks nothing that it may have promised or accepted | it is *in doubt*, and only learns | here: `admission.rs` |
 //!
 //! | the receiver finds that the sender | or else | decided in |
 //! |---|---|---|
-//! | 5. has its set, that member's address, and its list | it refuses the sender, and says why | here: `identity/sender_filter.rs` |
-//! | 6. has its history | as in 5; a member that differs from a majority stops | node: `differences.rs` |
-//! | 7. has all that it has reported | as in 5; the sender is then in doubt | node: `generations.rs` |
+//! | 5. has the same set and member list, and the right address | it refuses the sender, and says why | here: `identity/sender_filter.rs` |
+//! | 6. has the same history | as in 5; a member that differs from a majority stops | node: `differences.rs` |
+//! | 7. still holds all that it once reported | as in 5; the sender is then in doubt | node: `generations.rs` |
 //!
-//! A directory is in doubt (may have lost promises or votes) if it is empty, if its own files show a loss, if another member remembers that
-//! it held more, or if it has given up a provisional identity. Only this evidence ends the doubt (`admission/rule.rs`):
+//! A member is *in doubt* if it may have lost promises or votes. That is so if its directory is empty, if its files show a loss, if another
+//! member remembers that it held more, or if it has given up a provisional identity. It votes again only with one of these kinds of
+//! evidence (`admission/rule.rs`):
 //!
 //! | name | evidence |
 //! |---|---|
-//! | known | A primary has introduced it before the configuration began. |
-//! | served | A primary has answered it, and has then got two more decrees chosen. |
-//! | answered | All other voters have answered, a majority is sound, and it holds what they hold. |
+//! | known | A primary knew the member's process before the configuration began. |
+//! | served | A primary has answered the member, and has then committed two more decrees. |
+//! | answered | All other voters have answered, a majority is sound, and the member has caught up with them. |
 //! | new | Nobody has a history. A bare majority may say so only if no absent founder is known to have run. |
 //! | vouched | An operator says so. |
 //!
 //! A member never concludes that it is in the wrong set, however many peers belong to another set. A sole voter has no other voter that
-//! would check it, so it asks its non-voting members before it leads.
+//! could detect its loss of data, so it asks its non-voting members before it leads.
 //!
-//! # What a directory remembers
+//! # What a member stores in its directory
 //!
 //! | file | fact | durable before |
 //! |---|---|---|
-//! | `promise.dat` | it is in doubt, or was introduced | it logs what it learns; the mark is gone before it votes |
+//! | `promise.dat` | the member is in doubt, or known to a primary | it logs what it learns; the marker is removed before it votes |
 //! | `progress.dat` | a lower bound of its log | nothing: an older value is still true |
-//! | `vouched` | an operator's word | it is gone before the member votes, so it counts once |
+//! | `vouched` | an operator has vouched | the file is removed before the member votes, so it counts once |
 //! | `identity.dat` | its set, generation, list, founding and difference | the first message or record that depends on it |
 //! | `identity.dat` | the reports of the others, the founders met, the hashes of the history | nothing: without them a check only misses |
 //!

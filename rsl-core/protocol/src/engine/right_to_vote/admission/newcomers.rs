@@ -1,10 +1,10 @@
 //! Members that a change of the configuration adds. Such a member cannot have voted in a configuration that begins after its process has
 //! started, so it may vote there without asking anybody [HARD-395].
 //!
-//! The primary gets an answer from each new process, gets a vote chosen, and then sends the introductions, all before it proposes the
-//! change. An introduction tells its receiver that the receiver's process is older than the next configuration. The chosen vote proves that
-//! the next configuration has not begun. Each receiver stores its introduction in its directory, so that it survives a restart. Members of
-//! earlier releases learn the same from the primary's invitations after the change.
+//! Before it proposes the change, the primary gets an answer from each added member, commits a vote, and sends each added member an
+//! *introduction*. That message says that the receiver's process started before the next configuration. The committed vote proves that the
+//! next configuration has not begun. The receiver stores the introduction on disk, so that a restart does not lose it. Members of earlier
+//! releases get the same information from the primary's invitations after the change.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,22 +15,22 @@ use crate::engine::proposer::Proposer;
 use crate::types::{Decree, MemberId};
 use crate::wire::{Header, InquiryResponse, Message, Named};
 
-/// The answer of a new directory.
+/// The answer of an added member whose data directory is new.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     run: u64,
-    /// This replica's newest decree when the answer arrived. `term` is its term, if it had got a vote chosen as primary
-    /// by then.
+    /// This replica's newest decree when the answer arrived. `term` is set if this replica was primary at that time, and had committed a
+    /// vote.
     newest: Decree,
     term: Option<Term>,
 }
 
-/// The run numbers of the added members, as far as this replica knows them. A member draws a new run number at each start.
+/// The run numbers of the added members, as far as this replica knows them. A run number is a random id that a member draws at each start.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     /// The answers of the members that the next change adds.
     heard: BTreeMap<MemberId, Heard>,
-    /// The run number of each added member that started before the present configuration began.
+    /// The run number (random id of the process) of each added member that started before the present configuration began.
     known: BTreeMap<MemberId, u64>,
 }
 
@@ -74,23 +74,23 @@ impl Admission {
         self.heard_in_this_term(cx).map(introduction).collect()
     }
 
-    /// A primary says that the process with the run number `run` started before `configuration` began.
+    /// Records a primary's report that the process identified by `run` started before `configuration` began.
     pub(in crate::engine) fn note_introduction(&mut self, cx: &Context, run: u64, configuration: u32) {
         if let Some(loss) = self.loss.as_mut().filter(|_| run == cx.run && configuration > 0) {
             loss.known_from.get_or_insert(configuration);
         }
     }
 
-    /// The vote of `decree` changes the configuration. Keeps the run numbers of the members that answered before that vote, for the
-    /// invitations. `is_own`: this replica was the first to propose the change. A change that it has only repeated or learned may have been
-    /// chosen before the answers.
+    /// Called when the vote for `decree` changes the configuration. For the invitations, keeps the run numbers (random ids of the
+    /// processes) of the added members that answered before that vote. Keeps none unless this replica first proposed the change (`is_own`),
+    /// because a re-proposed or learned change may have been chosen before the answers.
     pub(in crate::engine) fn introduce_newcomers(&mut self, decree: Decree, is_own: bool) {
         let heard = mem::take(&mut self.newcomers.heard).into_iter();
         let before = heard.filter(|(_, heard)| is_own && heard.newest < decree);
         self.newcomers.known = before.map(|(member, heard)| (member, heard.run)).collect();
     }
 
-    /// The run number that an invitation to this member names; 0 if none.
+    /// The run number (the random id of the member's process) to put into an invitation to `member`; 0 if unknown.
     pub(in crate::engine) fn run_of(&self, member: MemberId) -> u64 {
         self.newcomers.known.get(&member).copied().unwrap_or(0)
     }

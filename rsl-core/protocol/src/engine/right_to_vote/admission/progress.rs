@@ -20,7 +20,7 @@ impl Admission {
         let is_recent = |(last, at): (Progress, Instant)| {
             (last.log, last.configuration) == (log, cx.configuration.number) && cx.now.since(at) < INTERVAL
         };
-        // While something is missing, the file must keep its old contents, which say how much is missing.
+        // While the log is incomplete, the progress file must keep its old contents, because they show how much is missing.
         if self.is_pending() || self.noted.is_some_and(is_recent) {
             return None;
         }

@@ -16,21 +16,21 @@ use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
-/// How long a replica listens before it acts on the silence of the others. The members of a set contact an absent
-/// member more often than that.
+/// How long a replica listens for other replicas before it acts on their silence. The members of a set contact an absent member at shorter
+/// intervals.
 const LISTENING: Duration = Duration::from_millis(500);
-/// The most listening time that one call of `listen` adds. A process that was frozen has not listened meanwhile.
+/// The most time that one call of `listen` counts as spent listening for other replicas. A longer gap may mean that the process was frozen.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
 
-/// Whether and how a set may be founded, given what the listed members have announced and what the directory has recorded [V7-54].
+/// Whether and how a set may be founded, given what the listed members have announced and what is recorded in the data directory [V7-54].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Founding {
     /// No member has reported a history of accepted log entries.
     #[default]
     Open,
-    /// No member reports a history now, but one did earlier, or a silent founder is known to have been started. So all founders have to
-    /// answer: silence must not count as consent.
+    /// All founders have to answer before the set is founded. No member reports log entries now, but either a member did earlier, or a
+    /// silent founder is known to have been started.
     ByAll,
     /// No member reports a history, and the named member's directory was prepared as the starting state of a new set.
     From(MemberId),
@@ -40,7 +40,7 @@ pub enum Founding {
     ListsDiffer,
 }
 
-/// What the rule needs to know from the other parts of the engine.
+/// The facts from other parts of the engine that help to decide whether this replica may vote.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Circumstances {
     /// The log holds no vote after the state that the directory begins with.
@@ -80,9 +80,9 @@ impl Loss {
         }
     }
 
-    /// Whether the primary that has answered has since got a decree chosen that is beyond every vote and Prepare from
-    /// before the loss. That takes two decrees after the vote in its answer, because an earlier primary may have
-    /// proposed the first of them.
+    /// Whether the primary that answered this replica has since committed two decrees after the vote in its answer. The second decree is
+    /// later than every vote and Prepare from before the data loss. The first is not enough, because an earlier primary may have proposed
+    /// it.
     fn is_served(&self, cx: &Context) -> bool {
         self.primary
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
@@ -117,7 +117,7 @@ impl Loss {
         }
     }
 
-    /// When the next turn is due to count the listening time. `None` once the replica has listened for long enough.
+    /// When the engine has to update the time spent listening for other replicas. `None` once this replica has listened for long enough.
     pub(super) fn listens_at(&self) -> Option<Instant> {
         let left = LISTENING.checked_sub(self.listened).filter(|left| !left.is_zero())?;
         Some(self.listened_at? + left.min(LISTENING_STEP))
@@ -127,7 +127,7 @@ impl Loss {
         self.answers.iter().filter(|(_, answer)| property(answer)).map(|(member, _)| *member).collect()
     }
 
-    /// Whether the files of this directory prove that it once held more than it holds now.
+    /// Whether the files of this directory prove that the log once held more than it holds now.
     fn is_short(&self, cx: &Context) -> bool {
         cx.accepted.decree() < self.proved.chosen || cx.configuration.number < self.proved.configuration
     }
@@ -138,14 +138,14 @@ impl Loss {
         self.is_short(cx) || self.proved.is_damaged || cx.configuration.number <= self.proved.configuration
     }
 
-    /// Whether the directory again holds the newest vote of its damaged log. It can then lack only a promise.
+    /// Whether this replica has recovered the newest vote that its damaged log once held. If so, only a promise can still be missing.
     pub(super) fn holds_all(&self, cx: &Context) -> bool {
         !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
-    /// Whether no vote is known after the state that this directory begins with. That state is the start of a new configuration, or a state
-    /// that an operator has prepared. A log that ends at a checkpoint may also belong to an idle member, but such a member reports that it
-    /// has a history.
+    /// Whether no member is known to have accepted a vote after this replica's initial state. The initial state is the start of a new
+    /// configuration, or a state that an operator has prepared. An idle member's log may also end at a checkpoint, but that member reports
+    /// that it has a history.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &Answer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
@@ -166,8 +166,8 @@ impl Loss {
     /// none of them may have promised a ballot whose owner is silent or may have lost data. A sole voter needs every answer: it can commit
     /// entries alone, so any silent member may be the only witness of those entries.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        // The owner of a ballot has been a candidate. Unless that owner is sound, it may have won and forgotten its
-        // victory.
+        // The owner of a promised ballot was a candidate. Unless its log is complete, it may have won the election and lost the record of
+        // that.
         let is_sound =
             |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
@@ -229,7 +229,7 @@ impl Admission {
 }
 
 impl Loss {
-    /// Decides from the members' answers, without a primary's help, whether the directory lacks nothing.
+    /// Decides from the members' answers, without a primary's help, whether this replica's log is complete.
     fn judge_answers(
         &self,
         cx: &Context,

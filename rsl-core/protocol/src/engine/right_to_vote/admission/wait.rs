@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::types::{Decree, MemberId};
 
-/// Why a replica does not vote. Its directory is empty, or it is known to lack something.
+/// Why a replica does not vote. Its data directory is empty, or is known to have lost data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wait {
@@ -19,7 +19,7 @@ pub enum Wait {
     },
     /// The replica would found a set, but a member of an existing set has contacted it.
     OtherSet,
-    /// A member in the replica's list has another list.
+    /// One of the listed members has a different list of members than this replica.
     OtherMembers,
     /// No primary answers the replica, so it needs an answer from every other member.
     Answers {
@@ -28,12 +28,12 @@ pub enum Wait {
     },
     /// A majority may have lost data, so the sound members may lack votes that were chosen.
     SoundMembers {
-        /// The other members that may have lost something.
+        /// The other members that may have lost data.
         lost: Vec<MemberId>,
     },
     /// The replica's files show that it held a decree that no member has delivered.
     History {
-        /// That decree.
+        /// The decree that the replica once held.
         decree: Decree,
     },
     /// The newest vote changes the members, and is not decided yet.
@@ -41,7 +41,7 @@ pub enum Wait {
 }
 
 impl Wait {
-    /// Whether the wait is part of every start of a new member.
+    /// Whether this wait is normal, because every new member goes through it when it starts.
     #[must_use]
     pub const fn ends_by_itself(&self) -> bool {
         matches!(self, Wait::Membership | Wait::Learning)

@@ -24,7 +24,7 @@ use super::{Step, View};
 use crate::engine::Prng;
 use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal};
 
-/// The pause after the first question to the members. It doubles up to `LONGEST_PAUSE`.
+/// The pause after the first status query to the members. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How long the proposer waits for members that do not answer, in a set with legacy members.
@@ -48,7 +48,7 @@ pub(super) enum Kind {
     Invitation,
 }
 
-/// One attempt of a primary.
+/// One attempt of a primary to get the members to agree on the set's identity.
 #[derive(Debug)]
 struct Round {
     /// The primary's ballot.
@@ -61,7 +61,7 @@ struct Round {
     answers: BTreeMap<MemberId, Option<SetClaim>>,
 }
 
-/// The part of one replica in the agreement.
+/// One replica's state in the agreement on the set's identity.
 #[derive(Debug)]
 pub(super) struct Agreement {
     member: MemberId,
@@ -75,11 +75,11 @@ pub(super) struct Agreement {
     legacy: BTreeSet<MemberId>,
     /// The identity was settled before this replica started, or a majority has adopted it.
     is_widely_known: bool,
-    /// The attempt of this replica, if it is a primary.
+    /// This replica's attempt to get the set's identity agreed, if it is primary.
     round: Option<Round>,
     /// When to ask the members again.
     ask_at: Instant,
-    /// The pause that follows the question at `ask_at`.
+    /// The pause that follows the status query at `ask_at`.
     pause: Duration,
     /// This replica has accepted a proposal or adopted the identity, and the proposer does not know that yet.
     has_news: bool,
@@ -165,8 +165,7 @@ impl Agreement {
         self.members.contains_key(&member)
     }
 
-    /// Handles the announcement of a member, or of a replica that invites to its configuration. Returns a claim
-    /// that has to be stored.
+    /// Handles the announcement of a member, or of a replica that has sent an invitation. Returns a `SetClaim` that has to be stored.
     pub(super) fn hear(&mut self, announced: &AnnouncedClaim, promised: Ballot) -> Option<SetClaim> {
         match self.members.get_mut(&announced.member) {
             Some(claim) => *claim = announced.claim,
@@ -238,7 +237,7 @@ impl Agreement {
             || self.members.values().flatten().any(|claim| claim.settled.is_none())
     }
 
-    /// The next step of a primary.
+    /// The next action in the agreement on the set's identity, if one is due.
     pub(super) fn turn(&mut self, now: Instant, view: View) -> Option<Step> {
         if !self.proposes(view) {
             self.round = None;
@@ -256,7 +255,7 @@ impl Agreement {
             }
         }
         if self.is_awaited() {
-            // The last legacy member may have gone during a long pause.
+            // Shorten a long pause between queries, because the last legacy member may have left meanwhile.
             self.ask_at = self.ask_at.min(now + FIRST_PAUSE);
         }
         if !self.wants_answers() || now < self.ask_at {

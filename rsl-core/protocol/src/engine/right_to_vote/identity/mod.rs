@@ -43,7 +43,7 @@ impl View {
 /// Something that the driver has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Write the claim to the identity file. Call [`SetIdentity::stored`] when it is on stable storage, or
+    /// Write this `SetClaim` to the identity file. Call [`SetIdentity::stored`] when it is on stable storage, or
     /// [`SetIdentity::not_stored`] if that fails. No other step follows before that.
     Store(SetClaim),
     /// Send a StatusQuery to all peers.
@@ -76,16 +76,16 @@ pub struct SetIdentity {
     ports: BTreeMap<MemberId, u16>,
     /// The IP addresses of the other members.
     addresses: BTreeMap<MemberId, Ipv4Addr>,
-    /// Nothing ties the directory to a set: it is empty, or has lost its identity. Such a directory does not adopt an
-    /// identity on the word of one member alone.
+    /// Nothing ties the directory to a set: it is empty, or has lost its identity. The replica then does not adopt an identity just because
+    /// one member reports it.
     is_adrift: bool,
     /// The listed members may not have had the time to answer yet.
     is_asking_list: bool,
-    /// A claim that has to be stored before the next step.
+    /// A `SetClaim` that the driver has to store before any other `Step`.
     unstored: Option<SetClaim>,
-    /// The driver is storing a claim.
+    /// The driver is storing a `SetClaim`.
     storing: bool,
-    /// After a failure to store a claim: no other attempt before this time.
+    /// After a failure to store a `SetClaim`, the earliest time for the next attempt.
     store_after: Instant,
 }
 
@@ -123,7 +123,7 @@ impl SetIdentity {
         &self.announcement
     }
 
-    /// The identity of the set, if it is settled.
+    /// The identity of the set, if the members have agreed on one.
     #[must_use]
     pub const fn settled(&self) -> Option<SetId> {
         self.agreement.claim().settled
@@ -145,32 +145,32 @@ impl SetIdentity {
         self.announcement.statement = Some(statement);
     }
 
-    /// Announces `supplement`, after the statement, from now on.
+    /// Includes `supplement` in this replica's announcements from now on, after the `Statement`.
     pub const fn set_supplement(&mut self, supplement: Supplement) {
         self.announcement.supplement = Some(supplement);
     }
 
-    /// Sets whether the directory is *adrift*, which means that it is empty or has lost its identity. Such a directory
-    /// waits for a [source](Self::is_source).
+    /// Sets whether the directory is *adrift*, which means that it is empty or has lost its identity. The replica then waits for a
+    /// [source](Self::is_source) of the set's identity.
     pub const fn set_adrift(&mut self, yes: bool) {
         self.is_adrift = yes;
     }
 
-    /// Sets whether the listed members still get time to answer. Meanwhile, a replica outside the list can be a [source](Self::is_source)
-    /// only if all listed members have answered.
+    /// Sets whether this replica is still waiting for the members in its list to answer. While it waits, it takes the set's identity from
+    /// an unlisted [source](Self::is_source) only if all listed members have answered.
     pub const fn set_asking_list(&mut self, yes: bool) {
         self.is_asking_list = yes;
     }
 
-    /// Whether the directory is still adrift (empty, or has lost its identity), and so must take no records from a member that has an
+    /// Whether the directory is still empty or has lost its identity. If so, this replica must take no records from a member that has an
     /// identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
         self.is_adrift && self.settled().is_none()
     }
 
-    /// If the directory is adrift (empty, or has lost its identity): a replica that has announced a set identity which the directory has
-    /// not adopted, and that identity.
+    /// A replica that has announced a set identity which this replica has not adopted, and that identity. `None` unless the data directory
+    /// is empty or has lost its identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
         self.sender_filter.with_identity().filter(|_| self.is_adrift())
@@ -183,9 +183,9 @@ impl SetIdentity {
             && self.features().all(|(_, features)| features.is_some())
     }
 
-    /// Whether a directory that is empty or has lost its identity has to [adopt](Self::adopt) the set identity of this message's sender.
-    /// That is so if the sender invites this member to a configuration that lists the member, if the sender founds a new set that lists the
-    /// member, or if a majority of the directory's own list names the same identity [V7-45].
+    /// Whether this replica has to [adopt](Self::adopt) the sender's set identity, if its own directory is empty or has lost its identity.
+    /// It has to in three cases: the sender invites it to a configuration that lists it, the sender founds a new set that lists it, or a
+    /// majority of its listed members announce that identity [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
@@ -207,8 +207,7 @@ impl SetIdentity {
         }
     }
 
-    /// Whether a directory without an identity has to ignore this message, because it is an invitation from a set that
-    /// may not be the directory's own.
+    /// Whether a replica without a set identity has to ignore this message, because it is an invitation that may come from the wrong set.
     #[must_use]
     pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
         let member = message.header().member;
@@ -219,9 +218,9 @@ impl SetIdentity {
             && !self.is_source(from, message)
     }
 
-    /// Whether `inviter` may give this directory its identity. An invitation does not overrule the directory's list of
-    /// members, because another set may still list this member's id and address. So an inviter outside the list counts
-    /// only when the listed members have had time to answer, and none of them lists this member in another set.
+    /// Whether this replica may adopt the set identity of `inviter`. Another set may still list this member's id and address, so an
+    /// invitation does not overrule this replica's list of members. An unlisted inviter counts only after the listed members have had time
+    /// to answer, and only if none of them lists this member in another set.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
         let listed = || self.ports.keys().map(|member| self.sender_filter.member(*member));
         let objects = |known: &Caller| {
@@ -263,7 +262,7 @@ impl SetIdentity {
         2 * naming.count() > voters.count() + 1
     }
 
-    /// What the listed members have stated, for a directory that might found a set with them [V7-54].
+    /// Whether this replica may found a set with the listed members, according to their announcements [V7-54].
     #[must_use]
     pub fn founding(&self) -> Founding {
         let stated = self.ports.keys().filter_map(|member| self.sender_filter.member(*member)?);
@@ -291,8 +290,8 @@ impl SetIdentity {
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
-    /// Two bit sets over the members, in the order of their ids: the members that this replica has heard from since it started, and the
-    /// members that peers with the same list have [met](Supplement::met).
+    /// Two bit sets, with one bit per member in the order of their ids. The first holds the members that this replica has heard from since
+    /// it started. The second holds the members that peers with the same list of members have [met](Supplement::met).
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let (mut heard, mut stated) = (0, 0);
@@ -304,13 +303,13 @@ impl SetIdentity {
                 known.filter(|known| known.list == self.list()).and_then(|known| known.supplement);
             stated |= supplement.map_or(0, |supplement| supplement.met);
         }
-        // The peers have met this replica too, so its own bit is cleared.
+        // The peers' bit sets include this replica, so clear this replica's bit.
         let own = u32::try_from(self.ports.range(..self.member).count()).ok();
         (heard, stated & !own.and_then(|place| 1_u64.checked_shl(place)).unwrap_or(0))
     }
 
-    /// The directory with which `member` last ran at its configured address, if this process has heard from it as a
-    /// member of this set.
+    /// The id of the data directory that `member` last used at its configured address. `None` unless this process has heard from `member`
+    /// as a member of this set.
     #[must_use]
     pub fn directory_of(&self, member: MemberId) -> Option<DirectoryId> {
         let known =
@@ -354,14 +353,14 @@ impl SetIdentity {
         self.sender_filter.connections()
     }
 
-    /// Makes the directory belong to `set`. The caller stores that before the first log record.
+    /// Makes this replica belong to `set`. The caller stores the identity before it writes the first log record.
     pub fn adopt(&mut self, now: Instant, set: SetId) {
         self.unstored = None;
         self.announcement.claim = SetClaim { settled: Some(set), proposal: None };
         self.agreement.stored(now, self.announcement.claim);
     }
 
-    /// The directory belongs to no set any more. [`enter`](Self::enter) must follow.
+    /// Makes this replica belong to no set. The caller must call [`enter`](Self::enter) next.
     pub fn leave(&mut self) {
         self.announcement.claim = SetClaim::default();
         self.agreement = Agreement::new(self.member, self.announcement.claim, self.announcement.incarnation);
@@ -390,8 +389,7 @@ impl SetIdentity {
         self.addresses.extend(links.iter().map(|link| (link.member, link.ip)));
     }
 
-    /// Takes a message and its announcement before the engine does. Returns whether the engine may get the
-    /// message.
+    /// Inspects a message and its sender's `Announcement`. Returns whether the engine may get the message.
     pub fn admits(
         &mut self,
         now: Instant,
@@ -458,19 +456,19 @@ impl SetIdentity {
             Message::StatusResponse(response) if header.configuration == self.configuration => {
                 Kind::Answer(response.max_ballot)
             }
-            // A foreign invitation is not remembered. Otherwise two such inviters with listed ids could count as a
-            // majority of the list.
+            // An invitation from another set is not recorded. Otherwise two members of that set could count as a majority here, if their
+            // ids are in this replica's list of members.
             Message::Join(_) if self.is_foreign_invitation(from, message) => return Ok(()),
             Message::Join(_) => Kind::Invitation,
             _ => return Ok(()),
         };
         if member != self.member {
             let claim = announcement.map(|announcement| announcement.claim);
-            // The owner of an old promise may be a member of another set by now.
+            // A replica without a set does not rely on its promised ballot here, because that ballot's owner may have joined another set.
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
-            // A directory that belongs to no set does not remember an unconfirmed identity, because a later primary would propose that
+            // A replica that belongs to no set does not remember an unconfirmed identity, because a later primary would propose that
             // identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
@@ -531,7 +529,7 @@ impl SetIdentity {
         due.map(|due| due.max(self.store_after))
     }
 
-    /// The next step. The driver calls this after every message and every turn of the engine, until it returns `None`.
+    /// The next action for the driver. The driver calls this after every message and every call of the engine, until it returns `None`.
     pub fn step(&mut self, now: Instant, view: View) -> Option<Step> {
         if self.storing || now < self.store_after {
             return None;
@@ -541,17 +539,17 @@ impl SetIdentity {
         step
     }
 
-    /// The claim is on stable storage.
+    /// Records that `claim` is now on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
         self.storing = false;
-        // If an identity was adopted meanwhile, it was stored after this claim, and takes precedence.
+        // If an identity was adopted meanwhile, it was stored after `claim`, and takes precedence.
         if self.settled().is_none() {
             self.agreement.stored(now, claim);
             self.announcement.claim = claim;
         }
     }
 
-    /// The claim could not be stored. Nobody has been told about it yet, so nothing is lost. A later step tries
+    /// Records that the `SetClaim` could not be stored. It has not been announced yet, so nothing is lost. A later call of `step` tries
     /// again.
     pub fn not_stored(&mut self, now: Instant) {
         self.storing = false;

@@ -19,11 +19,11 @@ const ALERT_PAUSE: Duration = Duration::from_secs(60);
 pub enum IdentityAlert {
     /// A peer's directory belongs to another set.
     OtherSet {
-        /// The member it claims to be.
+        /// The member that the sender claims to be.
         member: MemberId,
         /// The remote address of the connection.
         address: SocketAddrV4,
-        /// The identity of its set.
+        /// The identity of the sender's set.
         theirs: SetId,
         /// The identity of this replica's set.
         own: SetId,
@@ -33,7 +33,7 @@ pub enum IdentityAlert {
     Outsider {
         /// A member that participates.
         member: MemberId,
-        /// The identity of its set.
+        /// The identity of the sender's set.
         theirs: SetId,
         /// The identity of this replica's set.
         own: SetId,
@@ -41,18 +41,18 @@ pub enum IdentityAlert {
     /// A process uses the id of a member but listens at another address, and the member's configured address
     /// does not lead to that process.
     Elsewhere {
-        /// The member it claims to be.
+        /// The member that the sender claims to be.
         member: MemberId,
-        /// The address where it says that it listens.
+        /// The address at which the sender claims to listen.
         listens: SocketAddrV4,
         /// The port in the configuration.
         configured: u16,
     },
     /// A peer has other members in the same configuration.
     OtherMembers {
-        /// The member it claims to be.
+        /// The member that the sender claims to be.
         member: MemberId,
-        /// The address where it says that it listens.
+        /// The address at which the sender claims to listen.
         listens: SocketAddrV4,
     },
 }
@@ -94,15 +94,15 @@ impl fmt::Display for IdentityAlert {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The member that it claims to be.
+    /// The member that the sender claims to be.
     pub member: MemberId,
-    /// The random number of the process.
+    /// The random number that identifies the process.
     pub incarnation: u64,
-    /// The identity of its set, if that is settled.
+    /// The identity of the process's set, if the members have agreed on one.
     pub settled: Option<SetId>,
-    /// The identity of its directory.
+    /// The identity of the process's directory.
     pub directory: DirectoryId,
-    /// Whether its directory may vote, and the directory's generation. Early releases do not state this.
+    /// Whether the member may vote, and the generation of its data directory. Early releases do not announce this.
     pub voting_status: Option<VotingStatus>,
     /// The part of the announcement that releases before 1.2.0 do not send.
     pub supplement: Option<Supplement>,
@@ -144,7 +144,7 @@ impl Caller {
         Some((self.member, self.settled?))
     }
 
-    /// Whether the process lists `member`. Also true if it states no list.
+    /// Whether `member` is in the process's list of members. Also true if the process has announced no list.
     pub(super) fn lists(&self, member: MemberId) -> bool {
         self.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(member))
     }
@@ -158,7 +158,7 @@ impl Caller {
     }
 }
 
-/// What a sender has to match.
+/// The values that a sender's announcement has to match.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     pub(super) set: Option<SetId>,
@@ -175,10 +175,10 @@ pub(super) struct SenderFilter {
     peers: BTreeSet<MemberId>,
     /// The process on each open connection; `None` if it announces nothing, like a legacy replica.
     connections: BTreeMap<ConnectionId, Option<Caller>>,
-    /// The last replica that announced a set identity on a connection that has since ended. It is remembered because
-    /// its silence does not show that the set has no identity.
+    /// The last replica that announced a set identity on a now closed connection, and that identity. It is kept because a closed connection
+    /// does not show that the set has no identity.
     former_caller: Option<(MemberId, SetId)>,
-    /// The last process of each member, for connections without a status message.
+    /// The last process that sent messages as each member. It is used for connections on which no status message has arrived.
     members: BTreeMap<MemberId, Option<Caller>>,
     /// The process that answers at the configured address of each member.
     reached: BTreeMap<MemberId, u64>,
@@ -238,8 +238,8 @@ impl SenderFilter {
         }
     }
 
-    /// Whether the member's configured address leads to the process that sent the announcement. If ports are
-    /// mapped on the way, compares the process that answers at that address.
+    /// Whether the member's configured address leads to the process that sent the announcement. To allow for port mapping, this is also
+    /// true if the same process has answered at that address.
     fn is_there(&self, from: &Origin, known: &Caller, address: Option<SocketAddrV4>) -> bool {
         let has_ip = |ip: &Ipv4Addr| [Ipv4Addr::UNSPECIFIED, known.ip, *from.address.ip()].contains(ip);
         from.direction == Direction::Outbound
@@ -252,7 +252,7 @@ impl SenderFilter {
         self.connections.get(&from.connection).or_else(|| self.members.get(&member))?.as_ref()
     }
 
-    /// A caller that has the identity of a set, and that identity. Members come first.
+    /// The id of a replica that has announced a set identity, and that identity. Members are preferred to other replicas.
     pub(super) fn with_identity(&self) -> Option<(MemberId, SetId)> {
         let mut callers = self.members.values().chain(self.connections.values()).flatten();
         callers.find_map(Caller::identity).or(self.former_caller)
@@ -263,7 +263,7 @@ impl SenderFilter {
         self.connections.contains_key(&connection)
     }
 
-    /// The last process of a member: `None` until it has been heard, and `Some(None)` if it announces nothing.
+    /// The last process that sent messages as `member`. `None` if there was no such process, and `Some(None)` if it sent no announcement.
     pub(super) fn member(&self, member: MemberId) -> Option<Option<&Caller>> {
         self.members.get(&member).map(Option::as_ref)
     }
@@ -316,7 +316,7 @@ impl SenderFilter {
         self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
         let others = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
         let has_room = self.peers.contains(&member) || others.count() < self.limits.non_members;
-        // An anonymous question names no member, so it raises no alert. The sender's other messages do.
+        // An anonymous query names no member, so it raises no alert. The sender's other messages do.
         if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);
