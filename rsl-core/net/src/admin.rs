@@ -25,9 +25,9 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How a tool connects to a replica.
 #[derive(Clone, Copy, Debug)]
 pub enum Way<'a> {
-    /// Its learn port.
+    /// Through the replica's learn port.
     Port(SocketAddrV4, &'a Tls),
-    /// Its local socket. On Windows that is a file with the name of its pipe.
+    /// Through the replica's local socket. On Windows, the path leads to a file that holds the name of the replica's pipe.
     Socket(&'a Path),
 }
 

@@ -47,7 +47,7 @@ pub(super) enum Closed {
     /// Only one end uses TLS, or one of them does not accept the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
-    /// The connection is a trunk, which belongs to the process. These are its first bytes.
+    /// The connection is a trunk, so it must be handed over to the process. The field holds the bytes already read from it.
     #[error("it is a trunk")]
     Trunk(Vec<u8>),
 }
@@ -296,7 +296,7 @@ impl Connection {
                 Ok(0) => return Err(Closed::EndOfStream),
                 Ok(count) => {
                     total += count;
-                    // TLS can hold more bytes than it has returned.
+                    // A short read shows that nothing is left to read. This is not true with TLS, which may have buffered more bytes.
                     if cfg!(unix) && self.tls.is_none() && count < buffer.len() && !self.ending {
                         self.readable = false;
                     }

@@ -16,14 +16,14 @@ pub(super) const MAX_PER_ADDRESS: usize = 64;
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The delay of the first report, so that it covers a whole burst.
 const BURST: Duration = Duration::from_secs(1);
-/// The number of addresses that are counted separately, and the number that a report names.
+/// Closed connections are counted for at most `COUNTED` addresses, and a report lists at most `NAMED` addresses.
 const COUNTED: usize = 256;
 const NAMED: usize = 3;
 
 /// Why a connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CloseReason {
-    /// It sent no complete request in time.
+    /// The client sent no complete request in time.
     Silent,
     /// There were too many connections.
     Surplus,
@@ -42,7 +42,7 @@ pub(super) struct ClosedConnections {
 }
 
 impl ClosedConnections {
-    /// For the port with this name.
+    /// Creates the counters for one port. `port` is the port's name in reports.
     pub(super) fn new(port: &'static str) -> ClosedConnections {
         ClosedConnections { port, silent: 0, surplus: 0, from: BTreeMap::new(), due: None, last: None }
     }
@@ -103,11 +103,11 @@ impl fmt::Display for ClosedConnections {
 pub(super) struct Held {
     pub(super) token: usize,
     pub(super) from: Ipv4Addr,
-    /// Whether a member has sent a message on it.
+    /// Whether a member has sent a message on this connection.
     pub(super) is_member: bool,
-    /// Whether a complete packet or request has arrived on it.
+    /// Whether a complete packet or request has arrived on this connection.
     pub(super) has_spoken: bool,
-    /// When it was opened, or when data last arrived on it.
+    /// When the connection was opened, or when data last arrived on it.
     pub(super) heard: Instant,
 }
 
@@ -147,7 +147,7 @@ pub(super) fn judge(
         return match held.iter().min_by_key(weight) {
             Some(weakest) if full || !weakest.is_member => AcceptDecision::Replace(weakest.token),
             None if full => AcceptDecision::Refuse,
-            // The last file descriptors are reserved for members.
+            // Accept although file descriptors are scarce, because the last descriptors are reserved for members.
             Some(_) | None => AcceptDecision::Accept,
         };
     }

@@ -204,7 +204,7 @@ impl Sink<'_> {
             self.notes.lanes.extend(lane.map(|lane| (from.connection, lane)));
             self.notes.announcements.push(announcement);
         }
-        // The engine knows one address of each member, and finds the learn port by it.
+        // Report the member's known address instead of the source address, because the engine uses it to find the member's learn port.
         let address = known_at.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
         self.events.push(NetEvent::Message { from: Origin { address, ..from }, message });
         Ok(())
@@ -234,7 +234,8 @@ impl Sink<'_> {
     }
 }
 
-/// The address that a sender gives for itself while it is not a peer yet: in an invitation, or among the members that it proposes.
+/// The address that a sender who is not yet a peer states as its own: in the member list of a Bootstrap message, or else in its
+/// `Announcement`.
 fn claimed_address(
     message: &Message,
     announcement: Option<&Announcement>,

@@ -10,8 +10,9 @@ use crate::types::{Instant, MemberId};
 /// How long an address may be silent before the next one is tried, as in RFC 8305.
 pub const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Makes an attempt at each address until one succeeds: first with a short time limit, so that a silent address delays the others
-/// little, and then with `timeout`. The error is that of the first address. `None` without any address.
+/// Calls `attempt` for each address until a call succeeds. The first round has a short time limit, so that a silent address delays the
+/// others little. The second round uses `timeout`. If all calls fail, returns the error of the first address. Returns `None` if there are
+/// no addresses.
 pub fn try_each<T, E>(
     addresses: &[SocketAddrV4],
     timeout: Duration,
@@ -59,8 +60,8 @@ impl PacketService {
         self.reception.set_known_by_certificate(yes);
     }
 
-    /// Announces this address in place of the configured one, until the next [`announce`](Self::announce). A member that is added
-    /// behind address translation has no other way to find the learn port of its inviter.
+    /// Tells peers that this replica's address is `ip` instead of the configured address, until the next [`announce`](Self::announce).
+    /// Behind NAT, a new member has no other way to find the learn port of the replica that invites it.
     pub const fn announce_address(&mut self, ip: Ipv4Addr) {
         if let Some(greeting) = &mut self.greeting {
             greeting.announcement.ip = ip;

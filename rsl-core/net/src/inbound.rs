@@ -20,8 +20,8 @@ use crate::types::Instant;
 /// The maximum number of connections of non-members whose TLS handshake continues in one pass of the poll loop. A signature with an RSA key
 /// takes about a millisecond.
 const HANDSHAKE_BUDGET: usize = 4;
-/// The time for a complete packet, or two send timeouts if that is longer. Each [`MIN_RATE`] bytes allow one more
-/// second [HARD-102].
+/// The time limit for receiving a complete packet. The limit is at least two send timeouts, and grows by one second for every [`MIN_RATE`]
+/// bytes received [HARD-102].
 const PACKET_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum transfer rate, in bytes per second. Any link between replicas is faster.
 const MIN_RATE: u64 = 16 * 1024;
@@ -56,7 +56,7 @@ impl Inbound {
 #[derive(Debug)]
 pub(super) struct Inbounds {
     open: BTreeMap<usize, Inbound>,
-    /// Their remote addresses.
+    /// The remote addresses of the open connections.
     addresses: BTreeSet<SocketAddrV4>,
     closed: ClosedConnections,
 }

@@ -55,7 +55,7 @@ impl Outbounds {
         self.all.get_mut(self.tokens.get(&token)?)
     }
 
-    /// The packets for an address. The next write connects to it.
+    /// The send queue for an address. If packets are queued, the next write opens a connection to that address.
     pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {
         &mut self.all.entry(address).or_default().queue
     }
@@ -75,8 +75,8 @@ impl Outbounds {
 }
 
 impl PacketService {
-    /// When to connect to an address that has no connection. The replica connects to a peer that announces itself even if no packet waits:
-    /// if the peer has lost its disk, its set must reach it before it founds a new set [HARD-395].
+    /// When to connect to an address that has no connection. If the peer has sent an `Announcement`, the replica connects even with nothing
+    /// to send. The peer may have lost its disk, and must then hear from its old set before it founds a new set [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
@@ -154,7 +154,7 @@ impl PacketService {
     }
 
     /// The members whose connection has ended since the last call. Packets already written to such a connection may be lost, and its
-    /// waiting packets are dropped. That holds only for a service that [announces](Self::announce) its replica.
+    /// waiting packets are dropped. This applies only after a call of [`announce`](Self::announce).
     pub fn take_reset(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.outbound.reset)
     }

@@ -8,9 +8,9 @@ use crate::wire::DecodeError;
 
 /// The number of consecutive failures after which a peer is marked failed [WIRE-29].
 const FAILURES_TO_FAIL: u32 = 3;
-/// The pause between attempts to send to a failed peer [HARD-25] [HARD-353]. It must be shorter than a second,
-/// because the engine repeats its messages every second and legacy sends each of them to a failed peer. Only a
-/// StatusQuery that arrives can end the loss of a majority.
+/// The pause between attempts to send to a failed peer [HARD-25] [HARD-353]. It must be shorter than a second, because the engine repeats
+/// its messages every second and legacy sends each of them to a failed peer. A set that has lost its majority recovers only if a
+/// StatusQuery gets through.
 const BACK_OFF: Duration = Duration::from_millis(500);
 /// The shortest time between two reports that a peer is unreachable.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
@@ -100,22 +100,22 @@ impl Peer {
         }
     }
 
-    /// The address for its packets; `None` means unresolved.
+    /// The peer's address and packet port; `None` means unresolved.
     pub(super) fn address(&self) -> Option<SocketAddrV4> {
         (!self.ip.is_unspecified()).then(|| SocketAddrV4::new(self.ip, self.port))
     }
 
-    /// Its IP address; 0.0.0.0 means unresolved.
+    /// The peer's IP address; 0.0.0.0 means unresolved.
     pub(super) fn ip(&self) -> Ipv4Addr {
         self.ip
     }
 
-    /// The port for its packets, configured or resolved.
+    /// The peer's packet port, configured or resolved.
     pub(super) fn port(&self) -> u16 {
         self.port
     }
 
-    /// The port where it serves its log, configured or resolved [API-94].
+    /// The peer's learn port, configured or resolved [API-94].
     pub(super) fn learn_port(&self) -> u16 {
         self.learn_port
     }

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use super::peer::{Peer, PeerKey};
 use crate::types::{MemberId, Node};
 
-/// The peers in the order of the configuration. The indexes contain places in that order.
+/// The peers in the order of the configuration. The lookup tables hold indexes into `list`.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     list: Vec<Peer>,
@@ -48,7 +48,7 @@ impl Peers {
             let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
             let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
-            // Promoting a non-voting member changes only the mark in its host name.
+            // Update the entry, because promoting a non-voting member removes a marker from its host name.
             peer.node = node.clone();
             self.by_member.entry(peer.node.id).or_insert(place);
             self.by_key.insert(peer.key, place);
@@ -67,7 +67,7 @@ impl Peers {
         self.by_member.get(&member).copied()
     }
 
-    /// A peer to change. Only [`resolve`](Self::resolve) may change its key or address.
+    /// Mutable access to the peer at index `place`. Only [`resolve`](Self::resolve) may change its key or address.
     pub(super) fn at(&mut self, place: usize) -> &mut Peer {
         &mut self.list[place]
     }

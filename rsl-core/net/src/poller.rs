@@ -48,7 +48,7 @@ impl Waker {
 pub(crate) struct Poller {
     /// `None`: an event loop waits for the sockets.
     poll: Option<Poll>,
-    /// Lent to the caller of [`wait`](Self::wait).
+    /// The event buffer. It is `None` while the caller of [`wait`](Self::wait) holds it.
     events: Option<Events>,
     registry: Registry,
     waker: Waker,
@@ -56,7 +56,7 @@ pub(crate) struct Poller {
     next_token: usize,
     /// Whether the thread always busy-polls, which occupies a whole processor.
     spins: bool,
-    /// Whether the next message is likely to come at once, and the earliest time at which the thread may busy-poll for it.
+    /// `expects` is set if a message is likely to come at once. `polls_from` is the earliest time at which the thread may busy-poll.
     expects: bool,
     polls_from: Option<Instant>,
 }

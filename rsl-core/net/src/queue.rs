@@ -144,8 +144,8 @@ impl SendQueue {
         slices
     }
 
-    /// Whether the packets that wait after the first packet fill less than two windows of linked votes. The second window leaves room for
-    /// the other messages between the votes.
+    /// Whether the queue, apart from its first packet, holds less than twice the pipelining `Window`. The factor of two leaves room for
+    /// other messages between the votes.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
         let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));
         self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes
@@ -177,7 +177,8 @@ impl SendQueue {
         assert_eq!(self.written, 0, "no more bytes are written than there were");
     }
 
-    /// After a write: gives all packets the whole timeout again if there was progress. Returns whether a long packet has moved.
+    /// Restarts the timeout of every queued packet if the last write made progress. Returns true if that progress was on a packet that has
+    /// been in transit for at least `LONG`.
     pub(super) fn take_progress(&mut self, now: Instant, timeout: Duration) -> bool {
         if !std::mem::take(&mut self.has_advanced) {
             return false;

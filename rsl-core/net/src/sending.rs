@@ -49,8 +49,9 @@ impl PacketService {
         }
     }
 
-    /// The limit on waiting packets was made for one vote in flight. A member that misses one of several linked votes must refetch all
-    /// votes in flight, however long they are. So a connected member gets the whole window of votes, even above that limit [WIRE-28].
+    /// Queues a request for the peer at `index`. Linked (pipelined) votes to a connected peer may exceed `max_outstanding`, which was
+    /// designed for one vote in flight. If one linked vote were dropped, the peer would have to fetch all votes in flight again, however
+    /// long they are [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_linked: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);

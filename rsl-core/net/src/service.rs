@@ -47,12 +47,12 @@ pub struct PacketService {
     pub(super) outbound: Outbounds,
     pub(super) peers: Peers,
     pub(super) reception: Reception,
-    /// What this replica says about itself. `None` for the model of a legacy replica.
+    /// The first message on each new connection, which describes this replica. `None` if the service imitates a legacy replica.
     pub(super) greeting: Option<Greeting>,
     pub(super) security: Security,
     pub(super) lanes: Offers,
     pub(super) agenda: Agenda,
-    /// The connections that have ended since the last call of `turn`, and the ended connections which that call reports.
+    /// `ended` collects the connections that have closed. `turn` moves them to `reported_ends`, which `take_ended` returns.
     pub(super) ended: Vec<ConnectionId>,
     reported_ends: Vec<ConnectionId>,
     pub(super) stats: NetStats,
@@ -77,8 +77,8 @@ impl PacketService {
         PacketService::start_at(settings, None, stop)
     }
 
-    /// Like [`start`](Self::start). With a `place`, the event loop there waits for the sockets, and calls
-    /// [`ready`](Self::ready) in place of [`wait`](Self::wait).
+    /// Like [`start`](Self::start). If `place` names a shared event loop, that loop polls the sockets, and calls [`ready`](Self::ready)
+    /// instead of [`wait`](Self::wait).
     pub fn start_at(
         settings: NetSettings,
         place: Option<Place>,
@@ -137,7 +137,7 @@ impl PacketService {
         self.poller.expect_message();
     }
 
-    /// Offers and accepts lanes of this kind from now on.
+    /// Offers and accepts this kind of lane (a faster path to a peer, such as RDMA) from now on.
     pub fn set_lanes(&mut self, lanes: Arc<dyn Lanes>) {
         self.lanes = Offers::of(LaneKind::Given(lanes));
     }
@@ -235,7 +235,7 @@ impl PacketService {
         self.peers.iter().map(link).collect()
     }
 
-    /// Whether any connected peer has not announced itself. Such a peer is a legacy replica, or has not answered yet.
+    /// Whether any connected peer has sent no `Announcement`. Such a peer is a legacy replica, or has not answered yet.
     pub fn has_legacy_peers(&self) -> bool {
         self.peers.iter().any(|peer| {
             peer.connected && peer.address().is_some_and(|address| self.reception.features(address).is_none())

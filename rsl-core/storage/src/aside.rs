@@ -34,7 +34,7 @@ pub(super) fn set_aside(disk: &dyn Disk, file: &Path) -> io::Result<()> {
 
 impl Directory {
     /// Sets a damaged log aside, and puts the part before the damage in its place. After a crash between the two renames the log is
-    /// missing. That is safe, because the directory says that the replica has to learn from all others.
+    /// missing. That is safe, because the replica has already recorded on disk that it must learn from all other members.
     pub(super) fn replace_damaged(&self, log: &Path, length: u64) -> io::Result<()> {
         let new = self.copy_to_temp(&*self.disk.open(log, OpenMode::Read)?, 0, length)?;
         set_aside(&*self.disk, log)?;

@@ -56,7 +56,7 @@ pub enum CheckpointError {
     Field {
         /// The field.
         field: &'static str,
-        /// What it contradicts.
+        /// A description of the contradiction.
         why: String,
     },
     /// A block's checksum is wrong [STOR-46].
@@ -68,7 +68,7 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// The hardening clause that rejects the file, where legacy uses it or crashes.
+    /// The `HARD` clause of the specification that rejects the file, if the legacy library would use the file or crash.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {

@@ -71,7 +71,8 @@ impl NewCheckpoint {
     }
 }
 
-/// A placeholder may arrive without a checksum, but the next vote of a checkpoint must have one [HARD-44].
+/// Adds a missing checksum. The placeholder vote that begins a configuration may arrive without a checksum, but the next vote of a
+/// checkpoint must have one [HARD-44].
 fn with_checksum(vote: Vote) -> Result<Vote, EncodeError> {
     if vote.header().checksum != 0 {
         return Ok(vote);
@@ -189,7 +190,7 @@ impl<'a> Scratch<'a> {
             self.directory.remember(Promise { promised, relearn: None })?;
         }
         if is_made(reader.header()) {
-            // A tool has made this checkpoint. Mark it as a copy, so that it does not count as an order from this member's operator
+            // A tool has made this checkpoint. Mark it as a copy, or the replica would later assume that its own operator has put it here
             // [V7-48].
             self.directory.replace(&copy_mark(decree), &[])?;
         }
@@ -229,7 +230,7 @@ pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 /// Reads the first bytes of a state: enough for [`SAVED_BY`] and the version number.
 pub(super) fn beginning(state: CheckpointReader) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // A state that cannot be read has no mark.
+    // Ignore read errors: an unreadable state counts as a state without the `SAVED_BY` prefix.
     let _ = state.take(SAVED_BY.len() as u64 + 4).read_to_end(&mut bytes);
     bytes
 }

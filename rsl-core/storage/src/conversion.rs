@@ -31,7 +31,7 @@ use crate::wire::{Header, Prepare, PrimaryCookie, checksum};
 pub struct Conversion<'a> {
     pub(super) disk: &'a Arc<dyn Disk>,
     pub(super) dir: &'a Path,
-    /// Cut every log after its last record.
+    /// Whether to truncate every log after its last record.
     pub truncate: bool,
     /// Make the directory the start of a new set with these members.
     pub members: Option<Vec<Node>>,
@@ -69,7 +69,7 @@ enum Change {
     FirstRecord(Decree),
     /// Removes a file that applies only to the old set.
     OldSet(&'static str),
-    /// The identity of the new set takes the place of the old one.
+    /// Replaces the identity of the old set with that of the new set.
     NewSet(Lineage),
     Guard,
     Journal,
@@ -170,7 +170,7 @@ impl<'a> Conversion<'a> {
             let (held, proved) =
                 (history.start.accepted.decree(), read_progress(&**self.disk, self.dir)?.chosen);
             if self.members.is_none() && held < proved {
-                // After the cut, a legacy replica would vote with what is left.
+                // Refuse: once the logs are truncated, a legacy replica would vote although entries are missing.
                 plan.problems.push(format!(
                     "the logs end at decree {held}, but have reached beyond {proved} ({PROGRESS_FILE}): let this library learn the rest"
                 ));
@@ -209,7 +209,7 @@ impl<'a> Conversion<'a> {
     fn new_lineage(&self, members: &[Node], fork: Decree) -> Option<Lineage> {
         let mut old = read_lineage(&**self.disk, self.dir).ok().flatten()?;
         let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
-        // A repeated conversion comes to the same result.
+        // If no replica has started since the last conversion, undo its fork first. Repeating a conversion then gives the same identity.
         if let Some(last) = old.forks.pop_if(|_| is_unused) {
             old.set = last.parent;
         }
@@ -250,8 +250,8 @@ impl<'a> Conversion<'a> {
         plan.changes.push(Change::Cut { log, at: end.offset, bytes: end.size - end.offset, tail });
     }
 
-    /// A reconfiguration that a restart executes would bring the old members back. `is_read` says which logs a restart reads:
-    /// damage in the others is no problem.
+    /// Plans to replace the members in logged reconfigurations, which would otherwise bring the old members back when they are replayed.
+    /// `is_read` selects the logs that a restarting replica reads. Damage in other logs is ignored.
     fn plan_log_members(
         &self,
         logs: &[Decree],
@@ -355,8 +355,8 @@ impl<'a> Conversion<'a> {
         if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
             && let Some(checkpoint) = start.checkpoint
         {
-            // The mark of lost data, which is removed below, allowed the checkpoint to be ahead of the logs. The copy mark takes over that
-            // role [V7-21].
+            // The checkpoint may be ahead of the logs. So far the recorded data loss has explained that, but the record is removed below.
+            // Mark the checkpoint as a copy instead, because a copy may also be ahead [V7-21].
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
         for change in &plan.changes {
@@ -372,7 +372,7 @@ impl<'a> Conversion<'a> {
                     self.write_first_record(&directory, member, version)?;
                 }
                 Change::Journal => recover_from_journal(disk, self.dir)?,
-                // The guard and the files that record a loss are handled after all other changes.
+                // The legacy guard file and the files that record a data loss are handled after all other changes.
                 Change::Guard => {}
                 Change::OldSet(name) if LOSS_FILES.contains(name) => {}
                 Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
@@ -386,8 +386,8 @@ impl<'a> Conversion<'a> {
             disk.sync_dir(self.dir)?;
         }
         if History::of_owner(self.disk, self.dir).is_ok_and(|history| history.start.relearn.is_none()) {
-            // Earlier releases keep the relearn mark after they have learned the votes again. The mark would keep a legacy program from
-            // starting.
+            // Earlier releases leave `relearn` set in the promise file after they have fetched the missing votes. Clear it, or it would
+            // keep a legacy program from starting.
             directory.finish_relearning()?;
         }
         // This step comes last: if the conversion is interrupted, the replica must not vote among its old members.
@@ -395,7 +395,8 @@ impl<'a> Conversion<'a> {
         self.check(plan).map_err(wrong_result)
     }
 
-    /// Starts the log with the next vote of the checkpoint. A placeholder is never logged, so a promise takes its place.
+    /// Starts the log with the next vote of the checkpoint. If that vote is only a placeholder with the empty ballot, logs a promise
+    /// instead.
     fn write_first_record(
         &self,
         directory: &Directory,

@@ -124,8 +124,8 @@ pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// A data directory in use. Opening it creates missing directories, takes the lock and empties `Temp`.
 pub struct Directory {
     pub(super) disk: Arc<dyn Disk>,
-    /// The original disk, which resolves the path on every call and so may reach another directory. It is set only if `disk`
-    /// [holds](Disk::hold) the directory.
+    /// The disk as the caller supplied it, which resolves the path on every call and so may reach another directory. This field is set only
+    /// if `disk` is [pinned](Disk::hold) to the open directory.
     pub(super) by_path: Option<Arc<dyn Disk>>,
     path: PathBuf,
     temp: PathBuf,
@@ -160,7 +160,7 @@ impl Directory {
         Directory::open_after(disk, working, member, add_member_id, None)
     }
 
-    /// Like [`open_for`](Self::open_for). `earlier` saves reading the journal again.
+    /// Like [`open_for`](Self::open_for). `earlier` holds the journal's contents, if the caller has already read them.
     ///
     /// # Errors
     /// Like [`open_for`](Self::open_for).
@@ -198,11 +198,11 @@ impl Directory {
     ) -> Result<Directory, DirectoryError> {
         let mut directory = Directory::lock(disk, path)?;
         let disk = &*directory.disk;
-        // Update the guard first, because the journal may be unreadable.
+        // Update the legacy guard file first, because the next step fails if the journal is unreadable.
         guard::update(disk, path).map_err(failed(path))?;
         journal::recover(disk, path, earlier)
             .map_err(|source| DirectoryError::Journal { path: path.to_owned(), source })?;
-        // A directory without replica files is new, or an earlier start ended before its name was durable.
+        // Without logs and checkpoints, the directory's name may not be durable: it is new, or its creator crashed before syncing it.
         let listing = Listing::read(disk, path).map_err(failed(path))?;
         directory.is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
         if directory.is_new {
@@ -260,7 +260,8 @@ impl Directory {
         change()
     }
 
-    /// Creates or removes the guard against legacy programs, as the other files demand; see [`LegacyBarrier`](super::LegacyBarrier).
+    /// Creates the guard file if a [`LegacyBarrier`](super::LegacyBarrier) forbids starting a legacy program here, and removes it
+    /// otherwise.
     ///
     /// # Errors
     /// When the disk fails.
@@ -274,8 +275,8 @@ impl Directory {
         self.forget(&LOSS_FILES)
     }
 
-    /// Removes the files that describe a history which the directory does not hold. Like any empty directory, it stays marked as possibly
-    /// incomplete.
+    /// Removes the progress, vouch, repairs and execution files, when the history that they describe is not in the directory. As in any
+    /// empty directory, the log stays marked as possibly incomplete.
     ///
     /// # Errors
     /// When the disk fails.
@@ -365,8 +366,8 @@ impl Directory {
         self.replace(PROMISE_FILE, &merged.encode())
     }
 
-    /// Stores that this replica must learn everything again before it votes, or removes that mark. The value comes
-    /// from [`Engine::return_mark`](crate::engine::Engine::return_mark).
+    /// Records in the promise file that this replica must learn everything again before it votes. `None` clears that requirement. The value
+    /// comes from [`Engine::return_mark`](crate::engine::Engine::return_mark).
     ///
     /// # Errors
     /// Like [`remember`](Self::remember).
@@ -377,7 +378,7 @@ impl Directory {
         self.remove_mark_if(|mark| Promise::lost_in(mark).is_some())
     }
 
-    /// Removes the mark of votes that had to be learned again. Call it when the log has them durably.
+    /// Clears the promise file's requirement to fetch certain votes again. Call it when those votes are durable in the log.
     ///
     /// # Errors
     /// Like [`remember`](Self::remember).

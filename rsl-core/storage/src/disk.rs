@@ -127,7 +127,7 @@ pub struct DirEntry {
     pub name: String,
     /// A regular file.
     pub is_file: bool,
-    /// Its size in bytes.
+    /// The file's size in bytes.
     pub size: u64,
     /// The modification time, relative to an origin that the disk chooses [STOR-25].
     pub modified: Duration,
@@ -144,11 +144,11 @@ pub trait DirLock: Send + Sync {
 /// What the path of a locked directory leads to at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockPlace {
-    /// The directory, with its lock.
+    /// The path still leads to the locked directory.
     Held,
-    /// The directory, but its lock was deleted.
+    /// The path still leads to the directory, but the lock file was deleted.
     Unlocked,
-    /// Another directory, or none.
+    /// The path leads to another directory, or to nothing.
     Elsewhere,
 }
 

@@ -27,7 +27,7 @@ const TEXT: &[u8] =
 pub enum LegacyBarrier {
     /// Acknowledged votes may be only in a journal.
     Journal,
-    /// The replica has not learned all that it may have lost, or the file that would say so is damaged.
+    /// The replica has yet to fetch entries that it may have lost, or the file that records such a loss is damaged.
     Learning,
     /// The newest checkpoint has a vote of version 7. A legacy program would skip it and start from an older state.
     LinkedCheckpoint(Decree),
@@ -40,7 +40,7 @@ pub enum LegacyBarrier {
 }
 
 impl LegacyBarrier {
-    /// One of each kind, for the manual.
+    /// One value of each variant, for the manual.
     pub const KINDS: &[LegacyBarrier] = &[
         LegacyBarrier::Journal,
         LegacyBarrier::Learning,
@@ -50,7 +50,7 @@ impl LegacyBarrier {
         LegacyBarrier::Differs,
     ];
 
-    /// The first reason that the files of a directory give. Only reads.
+    /// Returns the first reason found why a legacy program must not start in `dir`. Changes no file.
     ///
     /// # Errors
     /// When the disk fails.
@@ -58,8 +58,8 @@ impl LegacyBarrier {
         LegacyBarrier::among(disk, dir, &Listing::read(disk, dir)?)
     }
 
-    /// The barrier that follows from the logs: a configuration with non-voting members. The identity file records that fact only after this
-    /// release has run in that configuration.
+    /// Returns `NonVoting` if the logs show a configuration with non-voting members. The identity file is not enough, because it records
+    /// such members only after this release has run in their configuration.
     #[must_use]
     pub fn in_history(start: &PlannedStart) -> Option<LegacyBarrier> {
         let mut sets =
@@ -145,7 +145,7 @@ impl fmt::Display for LegacyBarrier {
     }
 }
 
-/// Makes the guard durable. Call it before a reason arises.
+/// Creates the guard file durably. Call it before any change that makes the directory unsafe for a legacy program.
 pub(super) fn raise(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match disk.open(&dir.join(LEGACY_GUARD_FILE), OpenMode::Create) {
         // An earlier process may have created the guard file without a sync.
@@ -155,15 +155,16 @@ pub(super) fn raise(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir)
 }
 
-/// Creates or removes the guard, as the other files demand. No new reason for the guard may arise meanwhile.
+/// Creates the guard file if the directory has a `LegacyBarrier`, and removes it otherwise. The caller ensures that no barrier arises
+/// during the call.
 pub(super) fn update(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let listing = Listing::read(disk, dir)?;
-    // If a file cannot be read, the guard stays as it is. The code that needs the file reports the error.
+    // If one of the examined files is unreadable, leave the guard unchanged. The code that needs the unreadable file reports the error.
     let Ok(barrier) = LegacyBarrier::among(disk, dir, &listing) else { return Ok(()) };
     match (barrier, listing.has(LEGACY_GUARD_FILE)) {
         (Some(_), false) => raise(disk, dir),
         (None, true) => {
-            // An earlier process may have removed the reason without a sync.
+            // Sync first: an earlier process may have removed the file that required the guard, without making the removal durable.
             disk.sync_dir(dir)?;
             disk.remove(&dir.join(LEGACY_GUARD_FILE))?;
             disk.sync_dir(dir)

@@ -61,14 +61,14 @@ pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), C
     Ok(())
 }
 
-/// The highest ballot that a damaged header promises, unless that field itself is the wrong one.
+/// The promised ballot of a damaged header. If that ballot is implausibly high, returns the ballot of the next vote instead.
 pub(super) fn believable_promise(header: &CheckpointHeader) -> Ballot {
     let next = header.next_vote.ballot();
     if header.promised.id.saturating_sub(next.id) > furthest(next) { next } else { header.promised }
 }
 
-/// The highest plausible promise above the ballot `next` of the next vote. The first vote of a configuration does not
-/// tell how many elections preceded it.
+/// How far a promised ballot can plausibly exceed `next`, the ballot of the checkpoint's next vote. The limit is wider for the empty
+/// ballot, which begins a configuration and does not tell how many elections came before.
 fn furthest(next: Ballot) -> u32 {
     if next == Ballot::EMPTY { 1 << 31 } else { FURTHEST_BALLOT }
 }
@@ -148,8 +148,8 @@ pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
     Some(format!("{:016x}.members", checksum(&bytes)))
 }
 
-/// Decides which of two member sets is right when equally many files contain each. The set that contains the
-/// proposers of the votes wins, then the one that the caller names.
+/// Whether the member list `own` is more likely to be right than `theirs`, when equally many files contain each. The list that contains
+/// more of the member ids in `header` wins. In a tie, the list that equals `given` wins.
 fn is_likelier(
     own: &MemberSet,
     theirs: &MemberSet,

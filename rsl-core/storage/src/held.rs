@@ -26,7 +26,7 @@ impl Held {
         Some(Held { path: path.to_owned(), directory: limits::open_reserved(|| File::open(path)).ok()? })
     }
 
-    /// The directory from which a path begins, and the rest of the path.
+    /// Splits a path for calls such as `openat`: returns a directory descriptor, and the path relative to that directory.
     fn find<'a>(&self, path: &'a Path) -> (BorrowedFd<'_>, &'a Path) {
         match path.strip_prefix(&self.path) {
             Ok(rest) if rest.as_os_str().is_empty() => (self.directory.as_fd(), Path::new(".")),

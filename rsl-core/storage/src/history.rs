@@ -81,7 +81,7 @@ impl History {
         let mut recorder = Recorder::new(usable);
         let (plan, mut tail) = plan_for(disk, dir, settings, (help, Progress::default()), &mut recorder);
         let start = plan.outcome.map_err(io::Error::other)?;
-        // A placeholder was never proposed.
+        // Leave out a vote with ballot 0: it is a placeholder that no primary has proposed.
         if start.accepted.ballot().id > 0
             && (start.accepted.decree() > start.executed || start.executed == Decree::ZERO)
         {
@@ -139,8 +139,8 @@ impl History {
         self.require_contents_of(before)
     }
 
-    /// Returns an error text if the files hold more history than a replica can replay. No new set may begin from them then, because no
-    /// member is left to supply the rest.
+    /// Returns an error text if the files hold more history than a replica can replay. Such files must not be used to found a new set,
+    /// because no member is left to supply the rest.
     pub(super) fn unreached(&self) -> Option<String> {
         let holds_more = |note: &&Note| match note {
             Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),

@@ -10,7 +10,7 @@
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
 //! | `place.rs`, `held.rs` | a directory that is moved, deleted or replaced while its replica runs |
-//! | `right_to_vote/` | the identity file, the progress file, an operator's word, and what another program has outdated |
+//! | `right_to_vote/` | the identity, progress and vouch files, and their correction after another program has run |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
@@ -36,7 +36,7 @@
 //! | `rewrite.rs` | creates and changes checkpoint files while no replica uses them |
 //! | `log_update.rs` | truncates and changes log files while no replica uses them |
 //! | `guard.rs` | the file that keeps a legacy program from starting, and the reasons for it |
-//! | `history.rs` | what a start finds, for tools that check their result |
+//! | `history.rs` | the history that a replica would start with, for tools that check their result |
 //! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
 //! | `new_set.rs` | [`Survivor`]: makes a new replica set from what is left of an old one |
 //! | `tools/` | all that `rsl backup`, `restore`, `recover`, `convert` and `vouch` decide and write |

@@ -20,7 +20,7 @@ pub struct LogIndex {
     /// The logs older than `files`, which only learners read and which may be deleted at any time. `None`: they are not served [XFER-54].
     /// Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
-    /// No transfer begins at this decree or before it.
+    /// Learners cannot fetch the log from this decree or an earlier one; see `serve_after`.
     unserved: OnceLock<Decree>,
 }
 
@@ -342,7 +342,7 @@ impl LogIndex {
         Ok(votes)
     }
 
-    /// The votes from `decree` on in one file: up to where a later file replaces them [V7-21].
+    /// Locates consecutive votes in one file, beginning at `decree`. Stops before the first vote that a later file replaces [V7-21].
     fn run_from(&self, decree: Decree) -> Option<Run> {
         let (files, mut count) = (self.read(), LONGEST_RUN);
         let steps = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
@@ -358,7 +358,8 @@ impl LogIndex {
         None
     }
 
-    /// Removes the logs before `serve_from` from the index, or leaves them to learners. The newest log always stays [STOR-57].
+    /// Removes the logs before `serve_from` from the index. If older logs are served, learners can still read the removed logs. The newest
+    /// log always stays [STOR-57].
     pub fn trim(&self, serve_from: Decree) {
         let (mut files, mut older) = (self.write(), self.older());
         while files.len() > 1 && files.front().is_some_and(|log| log.name < serve_from) {

@@ -158,8 +158,8 @@ pub fn update_log(
     Ok(changed)
 }
 
-/// The same reconfiguration vote with other members. Its relinquish flag is 0, as is its payload unless it is linked, and its
-/// checksum is computed. No vote is linked to it: the next one belongs to another configuration [V7-9] [V7-19].
+/// Copies a reconfiguration vote with other members and a new checksum. The relinquish flag is cleared, and the payload is kept only for a
+/// linked vote. The change breaks no link, because the next vote belongs to another configuration [V7-9] [V7-19].
 pub(super) fn with_members(vote: &Vote, members: &MemberSet) -> Result<Vote, LogUpdateError> {
     let members = vote.reconfiguration().cloned().unwrap_or_default().succeeded_by(members.nodes.clone());
     let version = vote.version();

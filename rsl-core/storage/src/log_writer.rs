@@ -47,7 +47,7 @@ pub trait AppendLog: std::fmt::Debug + Send {
         self.flush()
     }
 
-    /// The journal has committed everything from [`flush_into`](Self::flush_into). From then on the index contains the records.
+    /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has committed them all.
     fn journaled(&mut self) {}
 
     /// Leaves the log in the form that a restarting replica expects. Called after the last write.
@@ -95,7 +95,7 @@ pub struct LogWriter {
     /// Whether the file may be truncated to `end` after a failed write. False if older records follow `end`: the
     /// model of the old library overwrites them [HARD-371].
     can_cut: bool,
-    /// `file`, as long as only a journal makes its newest records durable.
+    /// A handle to `file` that is set while the file's newest records are durable only in a journal.
     journaled_file: Option<Arc<dyn DiskFile>>,
     preallocation: Preallocation,
     pending: Vec<Batch>,
@@ -103,7 +103,7 @@ pub struct LogWriter {
     waiting: usize,
     /// Whether the last appended record is a linked vote.
     ends_linked: bool,
-    /// Records that a journal makes durable: their votes, and the end of the log after them.
+    /// The writes that wait for the journal's commit. Each has the decrees and offsets of its votes, and the offset at which it ends.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
     spare: (Parts, Vec<(Decree, u64)>),
@@ -159,8 +159,8 @@ impl std::fmt::Debug for LogWriter {
 }
 
 impl LogWriter {
-    /// Continues the newest file of `index`, which must not be empty. `zeroes` is the number of bytes that
-    /// [`Preallocation`] zeroes at a time; 0 means none.
+    /// Continues the newest file of `index`, which must not be empty. `zeroes_ahead` is the number of bytes that [`Preallocation`] zeroes
+    /// at a time; 0 means none.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, index: LogIndex, newest: &IndexedLog, zeroes_ahead: usize) -> LogWriter {
         let file = newest.open_file();
@@ -316,7 +316,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// The journal has committed everything from [`flush_into`](Self::flush_into). Now the index contains the records.
+    /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has committed them all.
     pub fn journaled(&mut self) {
         for (votes, end) in std::mem::take(&mut self.unpublished) {
             self.index.commit(&votes, end);
@@ -329,8 +329,8 @@ impl LogWriter {
         self
     }
 
-    /// Writes no zeroes after the records: with a journal they save nothing. Zeroes written during the restart are removed, because several
-    /// unsynced records over zeroes could leave a hole. If that fails, so does the next write.
+    /// Stops preallocating zeroes, which save no time when a journal is used. Also removes the zeroes written at startup, because several
+    /// unsynced records over zeroes could leave a hole. If the removal fails, the next write fails too.
     pub fn without_zeroes(&mut self) {
         if let Err(error) = self.preallocation.release(&*self.file, self.end) {
             self.fail(self.name, &error);
@@ -353,8 +353,8 @@ impl LogWriter {
         let file = created.as_ref().map_or(&self.file, |(_, file)| file);
         self.preallocation.reserve(&**file, start, end)?;
         let sync_after = |written: std::io::Result<()>| {
-            // The rest of a record would prevent a legacy replica from starting on this directory [HARD-33]. This is best effort: the file
-            // is also truncated at the next start.
+            // Remove a partly written record, which would prevent a legacy replica from starting on this directory [HARD-33]. This is best
+            // effort: the file is also truncated at the next start.
             if written.is_err() && (self.can_cut || created.is_some()) {
                 let _ = file.set_len(start).and_then(|()| file.sync());
             }

@@ -20,7 +20,7 @@ use crate::wire::{EncodeError, Header, Link, Vote, VoteContent};
 /// The number of bytes that are copied at a time.
 const PIECE: usize = 1024 * 1024;
 
-/// A directory with which a replica would start.
+/// A member directory that is left of an old set, and from which a replica could start.
 #[derive(Debug)]
 pub struct Survivor {
     path: PathBuf,
@@ -41,7 +41,7 @@ impl Survivor {
             return Err(io::Error::other("the newest records are only in the journal"));
         }
         let member = owner(&**disk, path);
-        // The files do not say whether their replica has written over zeroes.
+        // The files do not record whether the log was preallocated with zeroes, so try both.
         let history = History::read(disk, path, member, usable)
             .or_else(|error| History::read_over_zeroes(disk, path, member, usable).map_err(|_| error))?;
         Ok(Survivor { path: path.to_owned(), history })
@@ -125,8 +125,8 @@ impl Survivor {
             .map_err(wrong_result)
     }
 
-    /// Durably copies the files that a starting replica reads. The record of what the member promised to the old members, or had to learn
-    /// from them, is left out: they are gone, and a member that waits for them would never vote.
+    /// Durably copies the files that a starting replica reads. The promise and progress files are left out, because they concern the old
+    /// members. Those members are gone, and a replica that waited for them would never vote.
     fn copy_into(&self, directory: &Directory) -> io::Result<()> {
         let start = self.start();
         let checkpoint = start.checkpoint.map(|info| (FileName::Checkpoint(info.decree), info.size));
@@ -142,7 +142,7 @@ impl Survivor {
             }
             to.sync()?;
         }
-        // With the mark, every member reads the directory in the same way, whatever its id [V7-21].
+        // Mark the checkpoint as a copy, so that every member reads the directory in the same way, whatever its id [V7-21].
         if let Some(checkpoint) = start.checkpoint {
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
@@ -178,7 +178,7 @@ impl Survivor {
         if let Some(proposed) = accepted.reconfiguration() {
             cookie = proposed.cookie.clone();
             records.push(decision(&last));
-            // A decision raises the promise by one [PROTO-73].
+            // Add 2 to the ballot number, because the Decision record has already raised the promised ballot by 1 [PROTO-73].
             (number, ballot) = (number.saturating_add(1), Ballot::new(ballot.id.saturating_add(2), owner));
             last = Vote::new(header(last.decree().next(), number, ballot, false), &VoteContent::default())?;
             records.push(Record::Vote(last.clone()));

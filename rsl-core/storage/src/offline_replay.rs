@@ -62,7 +62,7 @@ pub fn offline_replay(
     Ok(Replayed {
         executed: replay.executed,
         configuration: replay.state_configuration,
-        // A placeholder has the version of the record before it.
+        // If the accepted vote is only a placeholder, use the version of the record before it.
         version: replay.state_version.max(replay.accepted.version()),
         next_vote: replay.unpassed.pop_front().unwrap_or(replay.accepted),
         promised: replay.promised,
@@ -85,8 +85,8 @@ pub enum SaveReplayError {
     Refused,
 }
 
-/// Writes the replayed state of `target` to the directory `into`, as the checkpoint of decree `named`. The next vote
-/// is that of the replay, with that decree. The layout is the one of the vote's version [STOR-69] [STOR-70] [HARD-43].
+/// Writes the replayed state of `target` to the directory `into`, as the checkpoint of decree `named`. The header holds the replay's next
+/// vote, renumbered to follow `named`. That vote's version determines the file layout [STOR-69] [STOR-70] [HARD-43].
 ///
 /// # Errors
 /// When the file cannot be written. Then no file has the final name.
@@ -101,7 +101,7 @@ pub fn save_offline_replay(
     let vote = &replayed.next_vote;
     let version = replayed.version;
     let next = Decree(named.0.wrapping_add(1));
-    // The configuration number of a placeholder has no meaning [WIRE-92].
+    // A vote with the empty ballot is a placeholder, whose configuration number has no meaning [WIRE-92].
     let number = if vote.ballot() == Ballot::EMPTY { 0 } else { vote.header().configuration };
     let header = Header { version, decree: next, configuration: number, checksum: 0, ..*vote.header() };
     let next_vote = vote.repropose(header, vote.cookie().clone()).map_err(PublishError::from)?;

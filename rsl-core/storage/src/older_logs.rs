@@ -77,7 +77,7 @@ impl Directory {
     }
 }
 
-/// Whether a log can have `vote` after `last`, with or without a decision between them.
+/// Whether `vote` may be the next vote after `last` in a log. `is_decided` says whether a Decision record lies between them.
 fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
     let configuration = last.header().configuration.checked_add(is_decided.into());
     if Some(vote.header().configuration) != configuration {

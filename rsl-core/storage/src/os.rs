@@ -179,7 +179,7 @@ pub(super) fn examine<T>(
     if error.kind() == io::ErrorKind::NotFound {
         match unfollowed() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // Removed and created again meanwhile.
+            // The entry was removed and created again between the two system calls.
             Ok((false, created)) => return Ok(Some(created)),
             // Editors lock a file with a dangling link whose name begins with a dot. No file of the replica has such
             // a name.
@@ -374,7 +374,7 @@ impl OsDisk {
         }
         let program = std::env::current_exe().unwrap_or_default();
         let text = format!("process {} ({})\n", std::process::id(), program.display());
-        // The text only helps the operator of a second replica. The start continues without it.
+        // Ignore errors: the owner file only tells an operator who holds the lock when a second replica is refused.
         let _ =
             open(&owner).and_then(|mut file| file.set_len(0).and_then(|()| file.write_all(text.as_bytes())));
         let (directory, directory_id) = (std::path::absolute(directory)?, sys::file_id(&metadata()?));

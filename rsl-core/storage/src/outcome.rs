@@ -17,11 +17,11 @@ pub enum Note {
     ForeignName(String),
     /// A checkpoint could not be used.
     CheckpointSkipped {
-        /// The decree in its name.
+        /// The decree in the checkpoint's file name.
         decree: Decree,
         /// The reason.
         reason: String,
-        /// The hardening clause that requires this, where legacy would use the file or crash.
+        /// The `HARD` clause of the specification that rejects the file, if the legacy library would use the file or crash.
         clause: Option<&'static str>,
     },
     /// A torn last record was dropped [STOR-30].
@@ -57,7 +57,7 @@ pub enum Note {
         /// The logs after the gap.
         set_aside: Vec<PathBuf>,
     },
-    /// There is a history, but the logs are missing or end before the replica's own checkpoint: what the replica has accepted since is
+    /// The replica has run before, but its logs are missing or end before its own checkpoint. So the votes that it accepted last are
     /// unknown [HARD-395].
     LogsMissing {
         /// The newest checkpoint; 0 = none.
@@ -108,7 +108,7 @@ pub enum Note {
 }
 
 impl Note {
-    /// The hardening clause that makes this differ from legacy, if there is one.
+    /// The `HARD` clause of the specification, if any, under which this library handles the case differently from the legacy library.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {
@@ -239,7 +239,7 @@ pub enum RestoreReason {
     Irreplaceable {
         /// The damage of the newest checkpoint.
         error: String,
-        /// What prevents a start without that checkpoint.
+        /// Why the replica cannot start without the damaged checkpoint.
         without: String,
         /// The directory that needs an intact checkpoint.
         directory: PathBuf,
@@ -252,7 +252,7 @@ pub enum RestoreReason {
     Refused {
         /// A colon followed by the application's error text, or an empty string.
         why: String,
-        /// The checkpoint has taken the place of log entries, so it comes from another member.
+        /// Whether the checkpoint covers entries that the logs lack, which shows that it was copied from another member.
         is_copy: bool,
     },
     /// A log is damaged [STOR-29].
@@ -307,7 +307,7 @@ pub enum RestoreReason {
 }
 
 impl RestoreReason {
-    /// The hardening clause that requires this failure where legacy behaves differently.
+    /// The `HARD` clause of the specification that requires this failure, if the legacy library behaves differently.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {

@@ -48,7 +48,8 @@ impl Directory {
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Whereabouts::Gone);
             }
-            // No other process can find the moved directory. So the lock is still ours: this disk keeps locks without a lock file.
+            // This process must be the holder, because no other process can find the moved directory. On this disk, a lock outlives its
+            // lock file.
             Err(LockError::Held { .. }) if place == Whereabouts::Moved => {}
             Err(error) => return Err(io::Error::other(error)),
         }
@@ -72,7 +73,7 @@ impl Directory {
         }
     }
 
-    /// Writes the journal file and the guard again, if they were deleted.
+    /// Writes `journal.dat` and the legacy guard file again, if they were deleted.
     ///
     /// # Errors
     /// When the disk fails.

@@ -14,8 +14,8 @@ const BLOCKS: u64 = 4 * 1024 * 1024;
 /// The minimum number of zeroes that are preallocated after a linked vote. Their number grows with the file, so that quiet sets stay small.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
-/// The factor by which more zeroes are preallocated for short records in a long log. Then far fewer than one write in a hundred waits for
-/// zeroes. Longer records would use the zeroes up too soon for that, and only wait longer.
+/// A long log with short records preallocates this many times more zeroes, so that far fewer than 1% of its writes wait for zeroing. Long
+/// records do not gain from this: they would use up the zeroes too soon, and each wait would be longer.
 pub(super) const GROWTH: u64 = 4;
 
 /// The number of flushes without preallocated zeroes after records have piled up. Removing and writing zeroes takes as long as several
@@ -48,7 +48,7 @@ impl Preallocation {
     /// The number of bytes that a replica zeroes at a time in a short log.
     pub const ZEROES: usize = 128 * 1024;
 
-    /// For a file that ends at `end`.
+    /// Creates the preallocation state of a file that ends at `end`.
     #[must_use]
     pub const fn new(end: u64, zeroes: usize) -> Preallocation {
         Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes, stagger: 0 }
@@ -76,7 +76,7 @@ impl Preallocation {
         self.pause = self.pause.saturating_sub(1);
     }
 
-    /// Whether records are written over zeroes. After a power failure any pages of the last record may survive, not
+    /// Whether records are written over preallocated zeroes. If so, after a power failure any pages of the last record may survive, not
     /// only the first ones.
     pub(super) const fn is_zeroed(&self) -> bool {
         (self.zeroes > 0 || self.is_linked) && self.pause == 0

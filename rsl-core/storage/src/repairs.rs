@@ -12,7 +12,7 @@ use crate::format::{EXECUTION_FILE, ExecutionNote, REPAIRS_FILE, Repairs};
 const LONGEST: usize = 1 << 20;
 
 impl Directory {
-    /// Replaces the repairs atomically.
+    /// Atomically replaces the file with the repairs that operators have ordered.
     ///
     /// # Errors
     /// When the disk fails.

@@ -32,11 +32,11 @@ pub(super) use damage::Help;
 pub(super) struct Loaded {
     pub(super) info: CheckpointInfo,
     pub(super) version: ProtocolVersion,
-    /// The highest ballot in its header.
+    /// The highest ballot in the checkpoint's header.
     pub(super) promised: Ballot,
     pub(super) next_vote: Vote,
-    /// Whether another replica saved the checkpoint, or the history was cut back below it. In that case only older logs
-    /// may contain some promises of this replica.
+    /// Whether another replica saved the checkpoint, or the log was truncated to before the checkpoint. In both cases, some promises of
+    /// this replica may exist only in older logs.
     copied: bool,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Loaded {
 pub(super) struct ScannedLog {
     pub(super) indexed: IndexedLog,
     pub(super) end: LogEnd,
-    /// The highest ballot of its Vote and Prepare records.
+    /// The highest ballot in this log's Vote and Prepare records.
     pub(super) highest_ballot: Ballot,
     /// Damage follows after `end`.
     pub(super) is_damaged: bool,
@@ -87,12 +87,12 @@ pub(super) struct Replay<'a> {
     /// The logs after the end of the usable history, oldest first: after a gap that an unusable checkpoint covers, or after
     /// damage.
     pub(super) logs_after_gap: Vec<Decree>,
-    /// The last vote after the gap, or the placeholder of the configuration that a Decision there started.
+    /// The last vote after the gap in the logs. If a Decision record follows that vote, this is the new configuration's placeholder vote.
     vote_after_gap: Option<Vote>,
     /// The logs that only repeat earlier records, or whose votes were all replaced.
     pub(super) repeating: Vec<Decree>,
-    /// Whether a record replaces votes after the executed state. Also set if a log named after a later decree has a record from before that
-    /// state.
+    /// Whether a later record has replaced the votes after `executed`. Also set if a log whose name is above `executed` has a record for a
+    /// decree below `executed`.
     has_replaced: bool,
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
@@ -113,13 +113,14 @@ pub(super) struct Replay<'a> {
     help: Help,
     /// Whether the history ends before damage.
     pub(super) is_cut: bool,
-    /// What the logs are known to have held.
+    /// The contents of the progress file: how far the logs are known to have reached.
     pub(super) progress: Progress,
     /// The decree of the last vote record.
     pub(super) last_vote: Option<Decree>,
-    /// The highest decree of a vote record, also after a gap. Linked votes may go back.
+    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote`, because a linked vote may have a
+    /// lower decree than the record before it.
     highest_vote: Decree,
-    /// The last decree that a linked vote record names as chosen. No later record replaces the vote of an earlier decree.
+    /// The last decree that a linked vote reports as chosen. Votes below this decree can no longer be replaced.
     last_chosen: Decree,
     /// The configuration that the votes and decisions so far have reached.
     last_configuration: u32,
@@ -206,8 +207,8 @@ impl<'a> Replay<'a> {
         self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
-        // No log contains the promises that belong to a copied checkpoint [PROTO-14]. The promise of an unusable checkpoint is added only
-        // after the last log, because a Decision on the way would raise it.
+        // Add the promises of the unusable checkpoints, because no log contains the promise of a copied checkpoint [PROTO-14]. Do this
+        // after reading the logs, or each replayed Decision record would raise these promises.
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
@@ -219,7 +220,8 @@ impl<'a> Replay<'a> {
         self.require_members()?;
         let position = self.accepted.position();
         let is_linked = self.accepted.is_linked();
-        // The engine orders positions in the same way: by decree, then by ballot. A linked vote must not be lower in either.
+        // Keep `relearn` only if the accepted vote has not reached it. Like the engine, compare the decree first, then the ballot. A linked
+        // vote must reach both the decree and the ballot.
         self.relearn = self.relearn.filter(|wanted| {
             (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
                 || (is_linked && wanted.ballot > position.ballot)
@@ -307,7 +309,7 @@ impl<'a> Replay<'a> {
         Ok(Some(Loaded { info, version, promised, next_vote, copied: false }))
     }
 
-    /// Drops all votes after the executed state, because a later record replaces them. In that case the state comes from a copied
+    /// Drops all votes after the executed state, because a later record replaces them. This happens when the state comes from a copied
     /// checkpoint.
     fn replace_accepted(&mut self) -> Result<(), EncodeError> {
         let number = self.accepted.header().configuration;
@@ -329,12 +331,13 @@ impl<'a> Replay<'a> {
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
             }
-            // An emptied log with a later name would be mistaken for the start of the logs after a later checkpoint.
+            // Set aside empty logs that are named after a later decree. Such a log would be mistaken for the first log after a later
+            // checkpoint.
             let emptied =
                 self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
             self.repeating.extend(emptied.map(|log| log.indexed.name));
-            // An existing log of that name is continued [HARD-371]. If it ends at another decree, its name is wrong
-            // [STOR-17].
+            // If a log is already named after the vote's decree, append to that log [HARD-371]. If the vote cannot follow the log's last
+            // record, the log has a wrong name [STOR-17].
             let goes_on = self.logs.iter().find(|log| log.indexed.name == found.decree);
             if let Some(log) = goes_on.filter(|log| !log.indexed.takes(found.decree)) {
                 let path = self.path.join(FileName::Log(found.decree).to_string());

@@ -222,8 +222,8 @@ fn restore_with(
     Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
 }
 
-/// Reads the promise file. A damaged file may have held any promise, and the mark that the replica must learn everything again. So a repair
-/// replaces the file with that mark.
+/// Reads the promise file. A damaged file may have held any promise, or a record of data loss. So if repairs are allowed, it is replaced by
+/// a file that makes the replica learn everything again.
 fn read_or_replace_promise(
     directory: &Directory,
     help: Help,
@@ -276,7 +276,7 @@ fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreEr
         let synced = match directory.disk().open(&path, OpenMode::Write) {
             // A file that this process cannot write belongs to another user, who is responsible for it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-            // The system reports a write error only once, so the replica would not see it at its next start.
+            // If the sync fails, rewrite the file now. The system reports a write error only once, so it would be missed after a restart.
             opened => opened.and_then(|file| file.sync().or_else(|_| file.rewrite(0))),
         };
         synced.map_err(|error| RestoreError::new(path, error))?;
@@ -377,8 +377,8 @@ fn open_ahead(
         let number = replay.voting_configuration.number;
         let header = Header::new(version, replay.promised.member, name, number, replay.promised);
         let prepare = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
-        // This record is for a legacy replica that takes the directory over. In versions 1 and 2 it would make the
-        // legacy replica fail at the next checkpoint, whose header does not contain the promise.
+        // Log the Prepare for a legacy replica that may take over the directory. Skip this in versions 1 and 2, whose checkpoint headers
+        // hold no promise: the Prepare would make a legacy replica fail at its next checkpoint.
         if loaded.version.has_configuration() && prepare.encode().is_ok() {
             log.append(&prepare, None).map_err(fail)?;
         }
@@ -418,8 +418,8 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
     }
     let failed = |error| RestoreError::new(directory.path(), error);
     let promise = Promise { promised: replay.promised, relearn: replay.relearn };
-    // Store the mark of the loss before the name of the newest log is removed from the progress file. Without that name, the replica might
-    // not detect the loss at its next start.
+    // Record the data loss in the promise file before the name of the newest log is removed from the progress file. Without that name, the
+    // replica might not detect the loss at its next start.
     let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
     if replay.is_lost() {
         keep(replay.progress)?;

@@ -87,7 +87,7 @@ impl Directory {
         self.retain_beside(retention, needed, &[], pause)
     }
 
-    /// Like [`retain_slowly`](Self::retain_slowly), and keeps the checkpoints `lent`, which other members still copy.
+    /// Like [`retain_slowly`](Self::retain_slowly), but keeps the checkpoints in `lent`, which other members are still copying.
     pub fn retain_beside(
         &self,
         retention: Retention,
@@ -101,8 +101,8 @@ impl Directory {
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
         let needed = with_last_record(&listing, needed);
-        // A copy mark is deleted one clean-up later than its logs, when their deletion is durable. The mark of the newest checkpoint stays,
-        // because it also says that the checkpoint has been in use [V7-48].
+        // The marker file of a copied checkpoint is deleted one clean-up after the logs before it, when their deletion is durable. The
+        // marker of the newest checkpoint stays, because it also records that the checkpoint has been in use [V7-48].
         let marks = listing.copy_marks().filter(|mark| {
             listing.logs.first().is_some_and(|log| log > mark) && listing.checkpoints.last() != Some(mark)
         });
@@ -150,8 +150,9 @@ impl Directory {
         log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
     }
 
-    /// Frees the little space that a replica needs to start, oldest files first. Two intact checkpoints stay with their logs, because the
-    /// application may reject the newer one. Errors are ignored here, because they occur again during startup and are reported then.
+    /// Deletes the oldest files until the `wanted` bytes that a replica needs to start are free. Two intact checkpoints stay with their
+    /// logs, because the application may reject the newer one. Errors are ignored here, because they occur again during startup and are
+    /// reported then.
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
         let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
         let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };

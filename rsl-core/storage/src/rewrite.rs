@@ -256,7 +256,7 @@ pub fn made_header(
 pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     let (executed, ballot) = (header.executed, header.next_vote.ballot());
     let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
-    // A bootstrap begins its configuration at decree 1.
+    // Exclude decree 1, because an ordinary bootstrap also begins a configuration there.
     executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
 }
 
@@ -325,7 +325,7 @@ pub fn change_set(
 pub(super) enum PendingChange {
     Keep,
     ToNewMembers,
-    /// An empty vote takes its place.
+    /// An empty vote replaces the reconfiguration.
     Drop,
 }
 

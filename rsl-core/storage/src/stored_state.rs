@@ -10,7 +10,7 @@ use crate::engine::Recovered;
 use crate::format::Lineage;
 use crate::types::{Ballot, Decree, Fork, SetId};
 
-/// A pointer consists of these bytes, the identity of the set or zeroes, and the decree.
+/// The prefix of a pointer, which a checkpoint holds instead of a state on disk. The set's identity (or zeroes) and the decree follow.
 const MAGIC: &[u8; 8] = b"RSLSTORE";
 const POINTER: usize = 8 + StoredPosition::SIZE;
 
@@ -62,8 +62,8 @@ impl StoredPosition {
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
 
-    /// Writes a pointer as the state of the checkpoint of decree `at`. This position may be later than `at`, if the state is a copy or has
-    /// outlived a restart.
+    /// Writes this position as the body of the checkpoint of decree `at`. The written decree is capped at `at`, because a state that was
+    /// copied or has outlived a restart may be further ahead.
     ///
     /// # Errors
     /// When writing to `into` fails.
@@ -72,7 +72,8 @@ impl StoredPosition {
         into.write_all(&StoredPosition { decree: self.decree.min(at), ..*self }.encode())
     }
 
-    /// Reads the pointer in a checkpoint. `None` if the checkpoint holds a whole state, which the caller can then read.
+    /// Reads the position that a checkpoint holds instead of a state on disk. `None` if the checkpoint holds a whole state, which the
+    /// caller can then read.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -142,13 +143,13 @@ pub struct Resume {
     /// The set of the directory.
     set: Option<SetId>,
     is_foreign: bool,
-    /// The state is older than the checkpoint, or half loaded, or nothing shows that it comes from this checkpoint.
+    /// The stored state cannot be resumed: it is older than the checkpoint, is half loaded, or may not come from this checkpoint.
     is_short: bool,
-    /// There is a checkpoint with a whole state.
+    /// Whether a checkpoint exists and holds the whole state, not just the position of a state on disk.
     is_whole: bool,
     /// See [`Provenance::is_unused`].
     is_unused: bool,
-    /// The state is beyond the decree at which this history was recovered.
+    /// Whether the stored state is past the decree at which a recovery forked this set from the old set.
     is_after_fork: bool,
 }
 
@@ -180,8 +181,8 @@ impl Resume {
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
         let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // A state that is left over from before a restore may happen to be within the new log. The new log ends one decree after the
-        // backup, or at a cut, whose decree the state may have executed as a whole.
+        // A stale state from before a restore can look valid, because its decree may lie within the new log. That log ends one decree after
+        // the backup, or at the restore point. The stale state may include requests of that decree which the restore left out.
         let is_nameless = stored.set.is_none() && directory.set().is_some();
         let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
         Ok(Resume {
@@ -225,8 +226,8 @@ impl Resume {
         self.stored.decree
     }
 
-    /// Checks the state against the log. A replica executes a decree only when its own log has it, so the state is never ahead
-    /// unless the directory has been in use and knows of a loss.
+    /// Checks the stored state against the log. A replica executes only decrees that are in its own log. So the state may be ahead of the
+    /// log only if the member has run before and has recorded a loss of log entries.
     ///
     /// # Errors
     /// When the state belongs to another set, or is ahead.

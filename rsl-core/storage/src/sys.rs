@@ -52,7 +52,7 @@ pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Res
     /// The size of a huge page. A device writes one such page up to twice as fast as the same bytes in scattered small pages.
     const PIECE: usize = 2 * 1024 * 1024;
     thread_local! {
-        /// Contains one aligned piece. The rest is never touched, and takes no memory.
+        /// The buffer has twice the size of `PIECE`, so that it contains an aligned piece. The rest is never touched, and takes no memory.
         static BUFFER: RefCell<Option<MmapMut>> = RefCell::new(MmapMut::map_anon(2 * PIECE).ok().inspect(|buffer| {
             // This is a hint: small pages work too.
             let _ = buffer.advise(Advice::HugePage);

@@ -57,7 +57,7 @@ pub(super) fn user(stream: &Stream) -> Option<u32> {
 fn is_left_over(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     if found.is_file() {
-        // The directory may come from Windows.
+        // If the directory was copied from Windows, the path is a regular file that names a pipe.
         return File::open(path).and_then(|file| PipeNote::read(&file)).is_ok_and(|note| note.is_some());
     }
     found.file_type().is_socket()

@@ -71,7 +71,7 @@ fn is_held(error: &io::Error) -> bool {
 #[derive(Debug)]
 pub(super) struct Entrance {
     path: PathBuf,
-    /// The file stays open for writing. That distinguishes it from a leftover file and from a copy.
+    /// The file stays open for writing. This is how a tool tells it from a leftover file and from a copy.
     _held: File,
     stopper: Stopper,
 }

@@ -32,7 +32,7 @@ enum State {
     Answered,
     /// The lane works both ways.
     Open,
-    /// Writing has failed. What has arrived is still read.
+    /// Writing to the lane has failed. Bytes that have already arrived are still read.
     Failed,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Attached {
 }
 
 impl Attached {
-    /// Attaches a new end to a connection. `peer` is the other end, if it exists.
+    /// Attaches the local end of a new lane to a connection. `peer` is the address of the remote end, if the peer has offered the lane.
     pub(crate) fn new(
         mut lane: Box<dyn Lane>,
         peer: Option<&LaneAddress>,
@@ -87,7 +87,7 @@ impl Attached {
         self.lane.address()
     }
 
-    /// Connects to the end that the peer has created after an offer, and greets it there.
+    /// Handles the peer's answer to a lane offer: connects to the peer's end of the lane, and sends the greeting over the lane.
     pub(crate) fn answered(&mut self, now: Instant, peer: &LaneAddress) -> io::Result<()> {
         if self.state != State::Offered {
             return Ok(());
@@ -206,12 +206,12 @@ impl Attached {
     }
 }
 
-/// What has failed.
+/// Whether an error affects only the lane or the whole connection.
 #[derive(Debug)]
 pub(crate) enum Failed {
-    /// The lane alone.
+    /// Only the lane has failed.
     Lane(io::Error),
-    /// The whole connection, because of a packet that arrived on the lane.
+    /// The whole connection has failed, because of a packet that arrived on the lane.
     Connection(Closed),
 }
 

@@ -17,7 +17,7 @@ use crate::trunk::NoLane;
 use crate::types::{Instant, LogLimit};
 use crate::wire::{LaneAddress, Message};
 
-/// The time from one offer on a connection to the next.
+/// The time that a replica waits before it offers a lane again on the same connection.
 const PAUSE: Duration = Duration::from_secs(10);
 /// The shortest time between two offers that are accepted on a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
@@ -178,8 +178,8 @@ impl PacketService {
         }
     }
 
-    /// The provider of lanes for a copy from this learn port, if the packet connection to that replica has a lane. That lane need not be
-    /// open yet, because a replica copies most when it has just started.
+    /// Returns the `Lanes` to use for a transfer from this learn port, if the packet connection to the same peer has a lane. The lane's
+    /// handshake need not be complete, because a replica fetches the most data right after it has started.
     pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
         let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;
@@ -201,6 +201,6 @@ fn allows_lane(connection: &Connection, lanes: &LaneKind, now: Instant) -> bool 
 }
 
 fn token(connection: &Connection) -> Token {
-    // Connection ids come from tokens.
+    // A connection's id is its socket's token, so it fits in `usize`. The lane uses the next token.
     Token(usize::try_from(connection.id.0).map_or(usize::MAX, |id| id + 1))
 }

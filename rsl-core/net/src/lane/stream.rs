@@ -91,7 +91,7 @@ impl LaneStream {
         self.send(&[], check)?;
         let written = self.written;
         self.retry(check, |lane| {
-            // A lane learns about confirmations when it is used.
+            // A lane updates `confirmed` only when it is used, so make an empty write.
             match lane.write(&[]) {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
                 _ => {}

@@ -130,7 +130,8 @@ pub(super) fn answer(
         way.accept(&offered, &*lanes, settings.send_timeout)?;
     }
     for segment in segments {
-        // Only members that run this library name their set in the request, and only they can resume an interrupted copy.
+        // Report the checkpoint transfer only if the learner can resume it. Such a learner runs this library, and names its set in the
+        // request's checksum field.
         let lent = Some(message.header())
             .filter(|header| matches!(message, Message::FetchCheckpoint(_)) && header.checksum != 0);
         lent.into_iter().for_each(|header| source.note_sending(header.decree, None));

@@ -21,7 +21,7 @@ use crate::wire::{
     may_be_lane_trailer, offer_lane, read_lane_trailer,
 };
 
-/// The maximum time for an answer, plus the time for the received bytes at [`MIN_RATE`] [HARD-364].
+/// The base time limit for an answer. The limit grows by one second for every [`MIN_RATE`] bytes received [HARD-364].
 const GRACE: Duration = Duration::from_secs(60);
 /// The minimum transfer rate, in bytes per second. Any link between replicas is much faster.
 const MIN_RATE: u64 = 4 * 1024;
@@ -134,7 +134,7 @@ pub struct LearnStream {
     lane: Offer,
 }
 
-/// The lane of an answer.
+/// Whether the answer arrives over a `Lane`, a faster path that the client can offer to the server.
 #[derive(Debug)]
 enum Offer {
     /// No lane is used. The field holds the bytes of the answer that were already read.

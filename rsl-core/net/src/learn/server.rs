@@ -41,7 +41,7 @@ pub struct LearnSettings {
     /// The number of requests that are answered at the same time, each on a thread. Further requests wait, and those
     /// of members are answered first [HARD-18] [HARD-103].
     pub max_connections: usize,
-    /// The time limit of a transfer, plus the time for its bytes at `min_rate` [HARD-18].
+    /// The base time limit of a transfer. The limit grows by one second for every `min_rate` bytes sent [HARD-18].
     pub grace: Duration,
     /// The minimum transfer rate, in bytes per second. Any link between replicas is faster.
     pub min_rate: u64,
@@ -81,8 +81,8 @@ pub trait LearnSource: Send + Sync + 'static {
     /// leadership [WIRE-34].
     fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes>;
 
-    /// The log from the last vote for `decree`, in the oldest served file that contains one, to the end of the last
-    /// served file. Empty if no served file contains one [WIRE-35].
+    /// The log segments to send for `decree`. They begin in the oldest served file with a vote for `decree`, at the last such vote, and
+    /// reach to the end of the last served file. The result is empty if no served file has such a vote [WIRE-35].
     fn votes(&self, decree: Decree) -> Vec<Segment>;
 
     /// Like [`votes`](Self::votes), but each file is opened when it is reached. A long log then does not use up the
@@ -144,7 +144,7 @@ pub trait LearnSource: Send + Sync + 'static {
         Tls::process()
     }
 
-    /// The lanes that learners may offer. By default none.
+    /// The kind of lane (a faster path, such as RDMA) that the server accepts from learners. By default it accepts none.
     fn lanes(&self) -> Option<Arc<dyn Lanes>> {
         None
     }

@@ -30,7 +30,7 @@ impl Tls {
     pub(crate) fn mode(&self) -> Arc<Mode> { Arc::clone(&self.0) }
 }
 
-/// There is never a session.
+/// This type has no values, because a build without TLS has no sessions.
 #[derive(Debug)]
 pub(crate) enum Session {}
 

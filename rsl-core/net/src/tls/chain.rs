@@ -19,8 +19,8 @@ const MAX_ATTEMPTS: usize = 64;
 
 /// Microsoft's counterpart of the extended key usage.
 const APPLICATION_POLICIES: &str = "1.3.6.1.4.1.311.21.10";
-/// The extensions that may be critical: key identifiers, key usage, alternative names, basic and name constraints, places of
-/// revocation lists, policies (none is demanded), and purposes.
+/// The extensions that may be critical: key identifiers, key usage, alternative names, basic and name constraints, CRL distribution points,
+/// policies (none is demanded), and purposes.
 const UNDERSTOOD: [&str; 13] = [
     "2.5.29.14",
     "2.5.29.35",

@@ -196,8 +196,8 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// A hash that changes with the content. File dates and lengths would miss changes: a copy can keep both, and a repair of permissions
-    /// always does.
+    /// A hash that changes with the content. File dates and lengths would miss changes: both can stay the same when a file is replaced by a
+    /// copy, and never change when its permissions are repaired.
     pub(super) fn digest(&self) -> Thumbprint {
         match self {
             Content::Files { files, skipped } => {

@@ -25,7 +25,8 @@ pub(super) struct SubjectRule {
     pub(super) issuers: Vec<Thumbprint>,
 }
 
-/// The rules for accepting peers. The setters supply two thumbprints and two subjects, called A and B. The named settings may supply more.
+/// The rules for accepting peers. The setters of `Tls` supply two thumbprints and two subjects, called A and B. The named settings may
+/// supply more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) thumbprints: Vec<Option<Thumbprint>>,
@@ -102,7 +103,7 @@ impl Policy {
         role: PeerRole,
         now: UnixTime,
     ) -> Result<&'static str, String> {
-        // The rules come first, so that no chain is validated for a stranger.
+        // Check the thumbprint and subject rules first, so that no chain is validated for an unknown peer.
         let rule = self.rule_for(certificate, sent, role, now)?;
         if self.rules.validate_chain {
             let check_revocation = self.rules.check_revocation;

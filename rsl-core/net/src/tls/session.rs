@@ -26,7 +26,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// For a connection to `server`. `None`: without TLS.
+    /// Creates the TLS session for a connection to `server`. Returns `None` if TLS is off.
     pub(crate) fn client(tls: &Tls, server: SocketAddrV4) -> io::Result<Option<Session>> {
         tls.resume_watching();
         let mode = tls.mode();
@@ -37,7 +37,7 @@ impl Session {
         Ok(Some(Session::new(session.into())))
     }
 
-    /// For an accepted connection. `None`: without TLS.
+    /// Creates the TLS session for an accepted connection. Returns `None` if TLS is off.
     pub(crate) fn server(tls: &Tls) -> io::Result<Option<Session>> {
         tls.resume_watching();
         let mode = tls.mode();
@@ -167,7 +167,8 @@ impl Session {
     }
 }
 
-/// Takes the mode that the caller has read. A second reading could find that TLS has just become usable, and so refuse nothing.
+/// Allows an unencrypted connection if `mode` is `Plain`, and fails otherwise. The caller passes in the mode that it has read, because the
+/// mode could change from `Refused` to `Tls` before a second read.
 fn plain_or_refused(mode: &Mode) -> io::Result<Option<Session>> {
     if !matches!(mode, Mode::Plain) {
         let reason =

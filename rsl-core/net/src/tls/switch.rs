@@ -49,7 +49,7 @@ pub enum TlsError {
         path: PathBuf,
         /// The thumbprints or subjects that were looked for.
         wanted: String,
-        /// The thumbprints that are there, and the files that cannot be used.
+        /// The thumbprints of the certificates that were found, and the files that cannot be used.
         found: String,
     },
     /// The certificate or its key cannot be used.
@@ -64,7 +64,7 @@ pub struct Accepted<'a> {
     pub thumbprints: &'a [String],
     /// The subjects that are accepted from the `issuers`.
     pub subjects: &'a [String],
-    /// The thumbprints of their issuers.
+    /// The thumbprints of the certificates that may issue a certificate with one of the `subjects`.
     pub issuers: &'a [String],
     /// As in [`Tls::set_thumbprints`].
     pub validate_chain: bool,
@@ -338,7 +338,7 @@ impl Tls {
 
     fn apply(&self, settings: &mut Settings, rules: Rules, turns_off: bool) -> Result<(), TlsError> {
         if rules.is_empty() {
-            // Clearing subjects that were never in force does not take back a request for TLS.
+            // If TLS was requested but could not be set up, merely clearing the subjects must not allow unencrypted connections.
             if turns_off || !self.is_refusing() {
                 self.0.mode.store(Arc::new(Mode::Plain));
             }
@@ -393,7 +393,7 @@ impl Tls {
     /// Ends the thread that watches the certificates, and waits for it: for a process that unloads this library. The settings stay.
     /// The next connection or change of the settings starts the thread again.
     pub fn stop_watching(&self) {
-        // On the watcher thread itself, the call comes from a log callback, and the settings are locked.
+        // A log callback may call this function on the watcher thread. That thread holds the settings lock, so continuing would deadlock.
         if thread::current().name() == Some(WATCHER) {
             return;
         }
@@ -405,7 +405,7 @@ impl Tls {
         }
     }
 
-    /// Catches up with what has changed since [`stop_watching`](Self::stop_watching).
+    /// Reloads the certificates and restarts the watcher thread, if [`stop_watching`](Self::stop_watching) has stopped it.
     pub(super) fn resume_watching(&self) {
         if self.0.is_paused.load(Ordering::Relaxed) {
             self.refresh(UnixTime::now());

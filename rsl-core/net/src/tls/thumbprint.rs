@@ -23,7 +23,7 @@ pub enum ThumbprintError {
         "thumbprint {text:?} has {what} at position {position}; only the digits 0 to 9 and a to f are allowed"
     )]
     Character {
-        /// The thumbprint.
+        /// The text of the thumbprint.
         text: String,
         /// The character in words.
         what: String,
@@ -90,7 +90,7 @@ impl Thumbprint {
         Ok(thumbprint)
     }
 
-    /// Why [`from_setting`](Self::from_setting) refuses a text, or may read another thumbprint than was meant.
+    /// Returns the defect in `text`, if any, that makes [`from_setting`](Self::from_setting) reject it or possibly misread it.
     pub(super) fn flaw(text: &str) -> Option<ThumbprintError> {
         if is_for_legacy(text) { read(text, |_, _| false).err() } else { text.parse::<Thumbprint>().err() }
     }

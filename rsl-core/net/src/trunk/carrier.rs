@@ -31,16 +31,16 @@ pub(super) struct Carrier {
     remote: SocketAddrV4,
     readable: bool,
     writable: bool,
-    /// The first `filled` bytes are the beginning of the next frames.
+    /// The read buffer. Its first `filled` bytes are received but not yet processed.
     input: Vec<u8>,
     filled: usize,
-    /// The first `written` bytes are sent.
+    /// The bytes to send. The first `written` of them are already sent.
     output: Vec<u8>,
     written: usize,
 }
 
 impl Carrier {
-    /// `received` was read from the socket before.
+    /// Creates the carrier of a trunk. `received` holds the bytes that were already read from the socket.
     pub(super) fn new(
         trunks: Arc<Trunks>,
         id: TrunkId,
@@ -69,7 +69,7 @@ impl Carrier {
         }
     }
 
-    /// Runs at `place` until the trunk has no lanes, or fails.
+    /// Runs this carrier on the event loop `place`, until the trunk fails or has no lanes left.
     pub(super) fn start(mut self, place: Place) {
         socket::watch(&self.socket, socket::STALL);
         let (registry, token) = (place.registry(), Token(place.first_token()));
@@ -137,7 +137,7 @@ impl Carrier {
     }
 }
 
-/// Whether an event has to come first. While a socket connects, some systems say that it is not connected.
+/// Whether the error only means that the socket is not ready yet. Some systems return `NotConnected` while a socket is connecting.
 fn must_wait(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
 }

@@ -31,7 +31,7 @@ pub(crate) fn is_hello(bytes: &[u8]) -> bool {
     read_hello(bytes).is_some()
 }
 
-/// The address of an end of a lane.
+/// Encodes a process id and a lane number as a `LaneAddress`.
 pub(super) fn address(process: u64, lane: u64) -> LaneAddress {
     let mut address = [0; 32];
     address[..24].copy_from_slice([*MAGIC, process.to_le_bytes(), lane.to_le_bytes()].as_flattened());
@@ -47,7 +47,7 @@ pub(super) fn read_address(address: &LaneAddress) -> Option<(u64, u64)> {
 /// A piece of one lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame<'a> {
-    /// The end of the lane at the receiver.
+    /// The number by which the receiver knows the lane.
     pub(super) lane: u64,
     /// The number of bytes that the sender has read from this lane so far.
     pub(super) read: u64,

@@ -23,7 +23,7 @@ pub(super) struct TrunkLane {
     place: Place,
     /// A random number: whoever knows it can send on the lane.
     number: u64,
-    /// The addresses of the connection, if this end offers the lane.
+    /// The local and the remote address of the packet connection. They are set only at the end that offers the lane.
     path: Option<(Ipv4Addr, SocketAddrV4)>,
 }
 
@@ -66,7 +66,7 @@ impl Lane for TrunkLane {
             table.connect(self.number, peer, Some(trunk));
             return Ok(());
         }
-        // The peer's replica hands the connection to its process, so trunks need no port of their own.
+        // Connect to the peer's packet port. The peer hands the connection over to its process, so trunks need no port of their own.
         let socket = TcpStream::from_std(limits::open_reserved(|| socket::connect(local, remote))?);
         let place = self.place.beside();
         let trunk = table.add_trunk(place.clone(), Some(route), frame::hello(peer));

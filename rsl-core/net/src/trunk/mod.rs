@@ -93,7 +93,8 @@ impl Access {
         self.trunks.replicas.load(Ordering::Relaxed) >= FEWEST_REPLICAS
     }
 
-    /// Creates one end of a lane. The end that offers it names the addresses of its connection, because a trunk takes the same path.
+    /// Creates one end of a lane. The replica that offers the lane passes the local and remote address of its packet connection as `path`,
+    /// so that the trunk uses the same network.
     pub(super) fn open(&self, path: Option<(Ipv4Addr, SocketAddrV4)>) -> io::Result<Box<dyn Lane>> {
         Ok(Box::new(TrunkLane::new(Arc::clone(&self.trunks), self.place.clone(), random()?, path)))
     }

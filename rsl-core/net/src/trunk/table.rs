@@ -19,7 +19,7 @@ pub(super) const SHARE: usize = 256 * 1024;
 /// The largest capacity that the empty buffer of a lane keeps.
 const KEPT_BUFFER: usize = 16 * 1024;
 
-/// Why a lane on a trunk cannot be used. The operator is not warned of this: the trunk reports its own end, once.
+/// Why a lane on a trunk cannot be used. These errors cause no warning, because a trunk that ends is reported once for all its lanes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLane {
     #[error("the lane or its trunk has ended")]
@@ -29,7 +29,7 @@ pub(crate) enum NoLane {
 }
 
 impl NoLane {
-    /// The cause of an error, if it is one of these.
+    /// Extracts the `NoLane` from an I/O error, if the error contains one.
     pub(crate) fn of(error: &io::Error) -> Option<&NoLane> {
         error.get_ref()?.downcast_ref()
     }
@@ -57,7 +57,7 @@ impl Route {
     }
 }
 
-/// The number of a trunk. None is used twice.
+/// The number of a trunk. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct TrunkId(u64);
 
@@ -74,11 +74,11 @@ struct Trunk {
     place: Place,
     /// `None` if the other process opened the trunk.
     route: Option<Route>,
-    /// The frames for its next write.
+    /// The encoded frames that wait to be written to the trunk's socket.
     out: Vec<u8>,
     /// How often the carrier has taken `out`.
     round: u64,
-    /// The lanes that have used their share of `out`.
+    /// The lanes that must wait, because they have already added `SHARE` bytes to `out`.
     blocked: Vec<u64>,
     lanes: usize,
 }
@@ -88,17 +88,17 @@ struct Trunk {
 struct End {
     /// The event-loop client to notify when it should retry reading or writing.
     owner: Option<(Place, Token)>,
-    /// The other end.
+    /// The lane number of the remote end.
     peer: u64,
-    /// The other end has offered the lane, and its first frame names the trunk.
+    /// Whether the lane still waits for a trunk. It will use the trunk on which the first frame of the offering end arrives.
     is_waiting: bool,
     trunk: Option<TrunkId>,
     has_ended: bool,
     inbox: VecDeque<u8>,
-    /// The bytes that were read here, and how many of them the other end knows of.
+    /// `read` counts the bytes read at this end. `reported` is the last such count that was sent to the remote end.
     read: u64,
     reported: u64,
-    /// The bytes that were written here, and how many of them the other end has read.
+    /// `written` counts the bytes written at this end. `confirmed` counts those that the remote end has read.
     written: u64,
     confirmed: u64,
     /// The trunk's `round` at this lane's last write, and the number of bytes that the lane added in that round.
@@ -117,7 +117,7 @@ impl End {
         self.notify();
     }
 
-    /// Begins a frame for the other end.
+    /// Appends a frame header for this lane to the trunk's output.
     fn send(&mut self, trunk: &mut Trunk, length: Option<usize>) {
         if trunk.out.is_empty() {
             trunk.place.wake();
@@ -151,7 +151,7 @@ impl Table {
         self.ends.entry(lane).and_modify(|end| end.owner = owner);
     }
 
-    /// Names the other end. Without a trunk, the lane waits until the other end uses one.
+    /// Sets the lane number of the remote end. If `trunk` is `None`, the lane waits until the remote end sends a frame on some trunk.
     pub(super) fn connect(&mut self, lane: u64, peer: u64, trunk: Option<TrunkId>) {
         self.ends.entry(lane).and_modify(|end| (end.peer, end.is_waiting) = (peer, true));
         trunk.into_iter().for_each(|trunk| self.bind(lane, trunk));
@@ -161,7 +161,7 @@ impl Table {
         self.ends.get(&lane).is_some_and(|end| end.is_waiting)
     }
 
-    /// Puts a lane on a trunk, if it waits for one.
+    /// Assigns a lane to the trunk `id`, if the lane is waiting for a trunk.
     pub(super) fn bind(&mut self, lane: u64, id: TrunkId) {
         if let Some(end) = self.ends.get_mut(&lane).filter(|end| end.is_waiting)
             && let Some(trunk) = self.trunks.get_mut(&id)
@@ -232,7 +232,7 @@ impl Table {
         self.ends.get(&lane).map_or(0, |end| end.confirmed)
     }
 
-    /// Creates a trunk whose carrier is at `place`, and sends `first`.
+    /// Creates a trunk whose socket is served by the event loop `place`. `first` holds the first bytes to send.
     pub(super) fn add_trunk(&mut self, place: Place, route: Option<Route>, first: Vec<u8>) -> TrunkId {
         self.next_trunk += 1;
         let trunk = Trunk { place, route, out: first, round: 0, blocked: Vec::new(), lanes: 0 };

@@ -39,7 +39,8 @@ pub(super) struct Contents {
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) files: Vec<PathBuf>,
-    /// The replica runs that have records in these files, and the runs that these files mark as ended.
+    /// `runs` has the key of each replica run (from start to stop) with records in these files. `ended` has the keys that these files mark
+    /// as ended.
     pub(super) runs: BTreeSet<JournalKey>,
     pub(super) ended: BTreeSet<JournalKey>,
 }
@@ -84,7 +85,7 @@ impl Contents {
         };
         let mut process = Process::default();
         for (path, file) in unused {
-            // A file that waits to be used again was never the last one of a process.
+            // This file looks unused. But the last file of a process is never recycled, so a block of such a file here means damage.
             if has_block_after(&*file, 0, ends_a_process)? {
                 return Err(damaged(&path, 0));
             }
@@ -110,10 +111,10 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Whether the replica that wrote `mark` began to use this very journal before these contents were read.
+    /// Whether these contents cover the replica that wrote `mark`: the mark names the same journal, and no file newer than those read.
     pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
-        // A journal without an id has no block before its first record, so nothing can be concluded from an empty one.
+        // A journal without an id stays empty until its first record, so its file numbers prove nothing. Accept it unless it was damaged.
         if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
     }
 
@@ -161,7 +162,7 @@ impl UsedFile {
     }
 }
 
-/// Compares the files with what their notes say about each other.
+/// Detects missing and truncated journal files, using the `FileNote`s in which each file records its size and its neighbors.
 fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
     let notes: BTreeSet<&FileNote> = files.values().flat_map(|file| &file.notes).collect();
     for (own, file) in files {

@@ -19,7 +19,7 @@ use crate::types::{Ballot, Decree};
 /// The maximum size of `journal.dat`.
 const MAX_MARK: usize = 64 * 1024;
 
-/// The files that earlier processes have left in a journal, and the records in them of replicas that did not stop cleanly.
+/// The journal files that earlier processes have left. They hold the records of replicas that did not stop cleanly.
 #[derive(Debug)]
 pub struct EarlierRuns {
     directory: PathBuf,
@@ -59,14 +59,14 @@ impl EarlierRuns {
             .flat_map(|process| process.runs.iter().copied())
             .collect();
         for process in processes.iter_mut().rev().filter(|process| !is_needed(process)) {
-            // The newest first, and one at a time: a file without the one before it would look like damage.
+            // Delete the newest file first, and sync each deletion. After a crash, a file without its predecessor would look like damage.
             while let Some(path) = process.files.last() {
                 disk.remove(path)?;
                 process.files.pop();
                 disk.sync_dir(&self.directory)?;
             }
-            // The deleted files marked these runs as ended. The mark must be written again, because the remaining files hold records of the
-            // same runs.
+            // The deleted files said that the records with these keys are obsolete. The journal must say so again, because the remaining
+            // files still hold records with the same keys.
             self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
         }
         Ok(())
@@ -209,7 +209,7 @@ pub fn recover_from_journal(disk: &dyn Disk, directory: &Path) -> io::Result<()>
     recover(disk, directory, None)
 }
 
-/// Like [`recover_from_journal`]. `earlier` saves reading the journal again.
+/// Like [`recover_from_journal`]. `earlier` holds the journal's contents, if the caller has already read them.
 pub(crate) fn recover(
     disk: &dyn Disk,
     directory: &Path,
@@ -228,8 +228,8 @@ pub(crate) fn recover(
     earlier.map_or(Ok(()), |earlier| earlier.recovered(disk, key))
 }
 
-/// Writes the entries to their log again. Whatever follows them stays: it is an interrupted write, which the restart handles as
-/// in any log, or another program has continued the log. Returns the entries that do not fit the log.
+/// Writes journal entries to their log again, and returns the entries that do not fit the log. Bytes after the entries are kept. They come
+/// from another program that continued the log, or from an interrupted write, which the replica handles at startup as usual.
 fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
     let Some(first) = entries.first() else { return Ok(&[]) };
     let mut rest = entries;
@@ -254,7 +254,7 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     for entry in skipped {
         LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {
             if let Record::Vote(vote) = record {
-                // The set may never reach the decree of a vote that was still in flight.
+                // A linked vote may never be committed, so record only the decree that it reports as chosen.
                 progress.chosen =
                     progress.chosen.max(if vote.is_linked() { vote.chosen_before() } else { vote.decree() });
                 progress.configuration = progress.configuration.max(vote.header().configuration);

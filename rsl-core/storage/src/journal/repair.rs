@@ -1,8 +1,8 @@
-//! Damage in a journal or in `journal.dat`. The journal's files are set aside, and each directory that needed them learns from the
-//! other members before it votes.
+//! Handles damage in a journal or in `journal.dat`. First the journal's files are set aside. Then each member that needed them records that
+//! it must learn from the other members before it votes.
 //!
-//! The two steps are independent, because one journal serves many directories that start at different times. A directory cannot be
-//! opened until its own step is done. The files that were set aside tell it that the journal was damaged, and not merely absent.
+//! The two steps are independent, because one journal serves many replicas that start at different times. A directory cannot be
+//! opened until its own step is done. The files that were set aside show that the journal was damaged, and not merely absent.
 
 use std::io;
 use std::path::Path;
@@ -17,8 +17,8 @@ use crate::format::{JOURNAL_FILE, PROGRESS_FILE, Promise};
 use crate::history::History;
 use crate::types::MemberSet;
 
-/// Sets all files of a journal aside if one is damaged. Returns the damage. Then open the journal [with another
-/// id](super::Journal::open_with_id) than before, so that the data directories that used it notice the loss.
+/// Sets all files of a journal aside if one is damaged. Returns a description of the damage. The caller must then open the journal [with a
+/// new id](super::Journal::open_with_id), so that the members that used the old journal notice the loss.
 ///
 /// # Errors
 /// When another process uses the journal, or the disk fails.
@@ -73,14 +73,14 @@ pub fn give_up_damaged_journal(
     if members.is_some_and(|set| set.nodes.len() == 1) {
         return Ok(false);
     }
-    // An earlier repair may have noted which vote completes the log. That is no longer known.
+    // An earlier repair may have recorded this member's newest vote. Forget that vote, because the journal may have held newer votes.
     let mut progress = directory.progress().map_err(failed)?.without_newest();
-    // The journal may have held the first votes of the set, and then nothing else shows that the set has a history [HARD-395].
+    // Record at least configuration 1. If the journal held the set's first votes, nothing else shows that the set has a history [HARD-395].
     let number = found.map_or(0, |found| found.number);
     progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;
     match directory.keep_return_mark(Some(Promise::all_lost(number))) {
-        // A starting replica treats a damaged promise file like the mark that would be written here.
+        // A damaged promise file can stay, because it also makes a starting replica assume that it has lost data.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
         marked => marked.map_err(failed)?,
     }

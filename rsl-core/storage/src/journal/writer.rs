@@ -30,7 +30,7 @@ pub struct Journal {
     block: JournalBlock,
     logs: JournaledLogs,
     next_name: u64,
-    /// A failed switch may have left its number in a file, so no number is tried twice.
+    /// The number for the next journal file. No number is tried twice, because a failed `switch` may already have written it to a file.
     next_number: u64,
     /// A commit has failed. Its block may be missing, so no other block may follow.
     has_failed: bool,
@@ -99,8 +99,8 @@ impl Journal {
         Journal::open_with_id(disk, directory, size, 1)
     }
 
-    /// Like [`open`](Self::open). A new journal gets `id`. With a random id, a data directory notices that its journal was deleted and
-    /// created again.
+    /// Like [`open`](Self::open). A new journal gets `id`. With a random id, a replica can detect that its journal was deleted and created
+    /// again.
     ///
     /// # Errors
     /// Like [`open`](Self::open).
@@ -148,8 +148,8 @@ impl Journal {
         Ok((journal, earlier))
     }
 
-    /// The mark for the directory of a replica that begins to use this journal. It must be durable there before the first
-    /// record is.
+    /// The contents of `journal.dat` for a replica that begins to use this journal. That file must be durable in `directory` before the
+    /// replica's first record is durable in the journal.
     #[must_use]
     pub fn mark(&self, key: JournalKey, directory: &Path) -> JournalMark {
         JournalMark { key, since: self.number, journal: journal_path_from(directory, &self.directory) }
@@ -237,7 +237,7 @@ impl Journal {
         let follows = FileNote::Follows { number: self.number, end: self.end };
         let end = write_notes(&*next, number, 0, &[FileNote::Size(next.size()?), follows])?;
         if let Err(error) = write_notes(&*self.file, self.number, self.end, &[FileNote::Continued]) {
-            // The note holds no record. It only lets a reader notice that somebody deleted the next file.
+            // A warning is enough: `Continued` holds no log record, and only lets a reader notice that the next file was deleted.
             tracing::warn!(%error, "cannot mark a journal file as full");
         }
         self.end = end;
@@ -249,7 +249,7 @@ impl Journal {
     }
 }
 
-/// Makes a block of notes durable at `offset` of the file `number`. Returns the end of the block.
+/// Writes a block of `FileNote`s at `offset` of the journal file `number`, and syncs it. Returns the offset after the block.
 fn write_notes(file: &dyn DiskFile, number: u64, offset: u64, notes: &[FileNote]) -> io::Result<u64> {
     let mut block = JournalBlock::default();
     notes.iter().for_each(|note| block.note(*note));

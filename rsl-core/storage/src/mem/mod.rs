@@ -149,7 +149,7 @@ impl MemDisk {
         state.names.insert(path.to_owned(), id);
         state.durable_names.insert(path.to_owned(), id);
         if path.parent().is_some_and(|parent| state.renames.contains_key(parent)) {
-            // An earlier change of this name must not win when it is synced.
+            // Queue this change too, so that the next directory sync does not override it with an older, unsynced change of the same name.
             state.rename_to(NameChange::Set { path: path.to_owned(), id, from: None });
         }
     }

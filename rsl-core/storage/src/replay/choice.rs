@@ -68,9 +68,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Lets the application begin with its initial state. Existing services return false here at every start, although they have that
-    /// state, and legacy ignores the answer. `is_tolerated` is false if the application's state is known to differ from the required one
-    /// [DEC-5] [HARD-573].
+    /// Asks the application to load its initial state. Existing services always return false although they have that state, and the legacy
+    /// library ignores the answer. This function ignores it too if `is_tolerated`. The caller passes false if the application is known to
+    /// hold a wrong state [DEC-5] [HARD-573].
     fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
         let loaded = target.load(None);
         if !loaded && is_tolerated {

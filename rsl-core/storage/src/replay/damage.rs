@@ -7,15 +7,15 @@ use crate::format::{LogEnd, PAGE, Promise, ReadAt, Tail, TailRecord, read_exact_
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::types::{Position, RareBranch};
 
-/// What a replica can get from other members, if its own files lack it.
+/// Which missing data a replica can fetch from other members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Help {
-    /// Nothing: the replica is alone, or the caller is a tool.
+    /// Nothing can be fetched: the replica is alone, or the caller is a tool.
     #[default]
     None,
-    /// What a damaged checkpoint covered [HARD-374].
+    /// The replica can fetch the decrees that a damaged checkpoint covered [HARD-374].
     Checkpoints,
-    /// Everything.
+    /// The replica can fetch any missing data.
     All,
 }
 
@@ -89,9 +89,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write leaves pages
-    /// of zeroes. Over preallocated zeroes, the write may also end within the last page: a replica with peers then learns the record again,
-    /// to be safe, but a sole member would never start.
+    /// Whether a complete last record with a wrong checksum counts as damaged, and so as possibly acknowledged. A page of zeroes shows an
+    /// interrupted write instead. Over preallocated zeroes, a write that stopped within the last page looks like damage. A replica with
+    /// peers then fetches the record again, to be safe. A sole member assumes an interrupted write, or it could never start.
     pub(super) fn is_damage<S: ReadAt + ?Sized>(
         &self,
         log: &Current<'_>,

@@ -36,7 +36,7 @@ impl Replay<'_> {
             .try_for_each(|decree| self.mark(directory, decree))
     }
 
-    /// Notes in the directory that the checkpoint of `decree` does not come from the logs before it.
+    /// Writes a marker file, which records that the checkpoint of `decree` was not produced by executing the earlier logs.
     pub(super) fn mark(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
         if self.is_marked(decree) {
             return Ok(());
@@ -63,8 +63,7 @@ impl Replay<'_> {
         let covers =
             |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
         self.refusal(|at| covers(&&(at, Ballot::EMPTY)), true).map_or(Ok(()), Err)?;
-        // The log was started for the checkpoint directly before it, and that checkpoint contains all earlier
-        // promises.
+        // If this log directly follows an unusable checkpoint, take the checkpoint's promise, which covers all earlier promises.
         if let Some(&(_, promised)) = self.unusable.iter().filter(covers).min()
             && !current.used
         {

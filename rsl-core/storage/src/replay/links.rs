@@ -64,8 +64,8 @@ impl Replay<'_> {
         tail.find(|own| own.decree() == decree).filter(|_| decree > self.executed)
     }
 
-    /// Finds a decree before `vote` that has a different value in the checkpoint or in a later record. If there is such a decree, `vote`
-    /// lies on a misplaced disk page or follows such a page.
+    /// Finds a decree before `vote` for which the checkpoint or a later record has another proposal than the replay holds. If there is such
+    /// a decree, `vote` lies on a misplaced disk page or follows such a page.
     fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
         let before = vote.decree().previous();
         let differs = |other: &Vote| {
@@ -103,7 +103,8 @@ impl Replay<'_> {
         let checkpoints = &self.listing.checkpoints;
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
         let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
-        // Earlier releases left no copy marks: before the oldest checkpoint, a copied checkpoint may have been deleted anywhere.
+        // Earlier releases did not mark copied checkpoints. So any decree before the oldest checkpoint may have had a copy that is now
+        // deleted.
         let has_skipped = self.ignores_checkpoints || !self.unusable.is_empty();
         let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
         adjacent.or(oldest).map_or(Ok(()), |needed| {
@@ -115,7 +116,8 @@ impl Replay<'_> {
         })
     }
 
-    /// The last decree up to which the logs may hold linked votes that were never chosen, and that no later record replaces.
+    /// The decree of the newest copied checkpoint, up to the loaded checkpoint. Up to that decree, the logs may hold linked votes that were
+    /// neither chosen nor replaced by a later record.
     pub(crate) fn last_copy(&self) -> Option<Decree> {
         let loaded = self.checkpoint.as_ref().filter(|_| self.last_chosen > Decree::ZERO)?;
         let marks = self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree);

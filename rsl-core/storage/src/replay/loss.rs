@@ -11,19 +11,19 @@ impl Replay<'_> {
     pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
         self.progress = progress;
         if !self.is_lost() {
-            // `newest` is left over from a repair that has ended.
+            // No data loss is recorded, so `newest` can only be left over from a finished repair.
             self.progress.newest = None;
         }
         self
     }
 
-    /// Whether the directory may lack any promise or vote.
+    /// Whether the member may have lost any of its promises or votes.
     pub(crate) fn is_lost(&self) -> bool {
         self.relearn.and_then(Promise::lost_in).is_some()
     }
 
-    /// Drops a progress file from before the loaded checkpoint's configuration: a tool may have made that checkpoint from an
-    /// older state.
+    /// Ignores the progress file if its configuration is older than that of the loaded checkpoint. A tool may have made the checkpoint from
+    /// a state that is older than the recorded progress.
     pub(super) fn drop_outdated_progress(&mut self) {
         let is_earlier = self.state_configuration.number > self.progress.configuration;
         if self.checkpoint.is_some() && is_earlier && !self.progress.is_damaged {
@@ -38,7 +38,7 @@ impl Replay<'_> {
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let (held, proved) = (self.accepted.decree(), self.progress.chosen);
-        // If the replica already knows the newest vote that it must learn again, it has set the missing logs aside itself.
+        // If `relearn` already covers the recorded progress, the missing logs are no new loss: the replica has set them aside itself.
         let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
         let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
             RareBranch::LogsMissing.reached();
@@ -53,8 +53,8 @@ impl Replay<'_> {
         self.require_relearning(Promise::all_lost(self.voting_configuration.number));
     }
 
-    /// Whether logs are missing. A replica with a history has a log record, and saves a checkpoint only when the vote after the checkpoint
-    /// is in the log [XFER-34].
+    /// Whether logs are missing: the replica has a history but no log record, or its own checkpoint is ahead of the logs. A replica saves a
+    /// checkpoint only after it has logged the next vote [XFER-34].
     fn lacks_logs(&self, checkpoint: Decree) -> bool {
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
         // The header of versions 1 and 2 does not say who has saved the checkpoint.
@@ -70,7 +70,7 @@ impl Replay<'_> {
         self.progress.log.is_some_and(|name| !self.has_log_from(name))
     }
 
-    /// Whether a log of this name or a later one holds anything.
+    /// Whether a non-empty log file is named after the decree `name` or a later decree.
     fn has_log_from(&self, name: Decree) -> bool {
         self.listing.logs.iter().rev().any(|log| *log >= name && self.listing.size(FileName::Log(*log)) > 0)
     }

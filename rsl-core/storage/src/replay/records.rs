@@ -25,11 +25,12 @@ pub(super) struct Current<'a> {
     pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
-    /// The end of the last vote for a new decree. A record after it may be a stale disk page that has overwritten such a vote.
+    /// The end offset of the last vote that advanced the decree. Any later record may be a stale disk page that has overwritten a newer
+    /// vote.
     pub(super) advanced_to: u64,
     /// The votes so far.
     pub(super) indexed: IndexedLog,
-    /// The highest ballot of its Vote and Prepare records so far.
+    /// The highest ballot in this log's Vote and Prepare records so far.
     pub(super) highest_ballot: Ballot,
 }
 
@@ -239,8 +240,8 @@ impl Replay<'_> {
             self.last_configuration =
                 record.header().configuration.saturating_add(matches!(record, Record::Decision(_)).into());
         }
-        // This vote may replace all that the log has after the executed state. It may also be the last executed one, proposed
-        // again.
+        // A linked vote for an executed decree replaces all unexecuted votes (`replaces`). It may also be the last executed vote, proposed
+        // again (`is_again`).
         let replaces =
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
@@ -273,7 +274,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Whether the next vote may have the decree of `vote`. This also checks a vote that a torn record hides
+    /// Whether the decree of `vote` may come next in the log. After a torn vote, the next vote must repeat the torn vote's decree
     /// [STOR-17].
     fn follows(&mut self, vote: &Vote) -> bool {
         let decree = vote.decree();
@@ -379,7 +380,7 @@ impl Replay<'_> {
     }
 }
 
-/// The promise after a Decision [PROTO-73].
+/// The promised ballot with which a replica begins the new configuration after a Decision record [PROTO-73].
 pub(super) fn promise_of_next_configuration(promised: Ballot) -> Ballot {
     Ballot::new(promised.id.saturating_add(1), MemberId::EMPTY)
 }

@@ -12,14 +12,16 @@ use crate::types::{Ballot, Decree, Position};
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     pub(super) promised: Ballot,
-    /// The last configuration, and the number of its members if the change to it is among these records.
+    /// `configuration` is the number of the last configuration. `members` is its member count, if these records contain its
+    /// reconfiguration.
     pub(super) configuration: u32,
     pub(super) members: Option<usize>,
     /// A decree that was chosen.
     pub(super) chosen: Decree,
     /// The newest vote, if nothing is damaged after it.
     pub(super) newest: Option<Position>,
-    /// The highest vote so far, by ballot and decree, and the number of members that it proposes.
+    /// `highest` is the ballot and decree of the highest vote so far. `proposed` is the member count in the last vote read, if that vote is
+    /// a reconfiguration.
     highest: (Ballot, Decree),
     proposed: Option<usize>,
 }
@@ -68,8 +70,8 @@ impl Replay<'_> {
         let reached = name.max(self.highest_vote).max(self.executed);
         let mut end = from;
         LogScanner::new(&*file)?.records_from(from, |at, record| {
-            // A record takes at least one page, which limits the decree at this place. A vote above that limit is really data inside a
-            // damaged record that looks like a vote.
+            // Each record takes at least one page, so the file offset limits how high the decree can be. An apparent vote above that limit
+            // is only data inside a damaged record.
             let is_near = record.header().decree.0 <= reached.0.saturating_add(2 + at / PAGE);
             if at != end {
                 remains.newest = None;

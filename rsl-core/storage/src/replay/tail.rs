@@ -128,10 +128,10 @@ impl Replay<'_> {
             is_more_damaged |= at > end;
             end = at + record.padded_len();
             let position = record.position();
-            // A record takes at least one page, which limits the decree at this place. Anything above is data of a
-            // request that resembles a record.
+            // Each record takes at least one page, so the file offset limits how high the decree can be. An apparent record above that
+            // limit is only data inside a request.
             let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
-            // A promise has the decree of the candidate, however far that is ahead. Linked votes may go back.
+            // The limit does not apply to a Prepare, which carries the candidate's decree. Linked votes may have a decree below `reached`.
             let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
             if is_near && (position.decree >= reached || is_linked || log.has_links) {
                 found = Some(position);
@@ -143,8 +143,8 @@ impl Replay<'_> {
             .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
         let Some(found) = found else { return Ok(()) };
         let Some(damaged) = damaged else {
-            // Nothing limits what the damaged record contained. It may have been a promise above all records that
-            // follow [PROTO-14].
+            // Without a header, the damaged record could be anything, even a promise with a higher ballot than all later records
+            // [PROTO-14].
             let text = format!("a page is missing, but complete records follow it, the last of them {found}");
             return Err(RestoreError::at(path, offset, RestoreReason::Damaged(text)));
         };
@@ -240,7 +240,7 @@ impl Replay<'_> {
     }
 }
 
-/// Raises `last` and `promised` to the accepted vote or the promise that an unusable record shows.
+/// Accounts for a record that cannot be replayed: raises `promised` to its ballot and, unless it is a Prepare, `last` to its position.
 fn prove(id: RecordId, position: Position, last: &mut Position, promised: &mut Ballot) {
     *promised = (*promised).max(position.ballot);
     // The decree is compared first, because the ballot of a damaged header may be too high.

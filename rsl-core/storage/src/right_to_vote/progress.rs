@@ -21,8 +21,8 @@ impl Directory {
         write_progress(&*self.disk, self.path(), progress).map(drop)
     }
 
-    /// What the logs are known to have held: no decree, if the file is missing or damaged. After a restart the result is passed to
-    /// [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
+    /// Reads the progress file, which records how far the logs have reached. If the file is missing or damaged, the result names no decree.
+    /// After a restart the result is passed to [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
     ///
     /// # Errors
     /// When the disk fails.
@@ -105,8 +105,8 @@ pub(crate) enum LastWriter {
     Unknown,
 }
 
-/// Finds out which release last wrote the progress file. Two changes each appended a copy of the checksum to the file: the generations of
-/// directories, and the highest ballot. Releases from before a change do not update its copy.
+/// Finds out which release last wrote the progress file. The file ends with two copies of its checksum. Only releases that track directory
+/// generations update the first copy, and only releases that record the highest ballot update the second.
 pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
     let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {

@@ -34,7 +34,7 @@ pub const SIGN_DIRECTORY: &str = "rsl.signed";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
-    /// An earlier release has run here. It maintains everything except the generations of the directories.
+    /// An earlier release has run here. It has kept the files up to date, except for the generation numbers of the member directories.
     EarlierRelease,
     /// A legacy program has run. Its operator may have replaced the history, and the members may have agreed on another identity.
     Legacy,
@@ -89,7 +89,8 @@ impl Takeover {
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
         };
-        // The backup of a state on disk also has a tool-made header. But a restored set waits for all its members.
+        // Exclude a restored directory, because a restored set must wait for all its members. Its checkpoint also has a tool-made header if
+        // it is the backup of a state on disk.
         let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
         let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
         let is_whole = |made: &Decree| {
@@ -122,7 +123,8 @@ impl Takeover {
             record.past.history.clear();
         }
         if self.voids_progress() {
-            // Keep the highest ballot, so that the takeover can be detected again until the progress file is deleted too.
+            // Keep the highest ballot. If the replica crashes before it deletes the progress file, it needs that ballot to detect the
+            // takeover again.
             let highest_ballot = record.past.highest_ballot;
             record.past = Past::default();
             record.past.highest_ballot = highest_ballot;
@@ -132,7 +134,8 @@ impl Takeover {
             record.past.founded_at = Some((made.next(), 1));
         }
         if let (Takeover::Legacy, Some(set)) = (self, record.identity.claim.settled) {
-            // Turn the settled identity into a proposal. It is settled again, unless the other members have agreed on another identity.
+            // Demote the set's identity from settled to proposed. The members will settle on it again, unless they have agreed on another
+            // identity.
             let proposal = Some(SetProposal { ballot: Ballot::EMPTY, set, accepted: true });
             record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
         }
@@ -203,8 +206,8 @@ fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> i
 }
 
 impl Directory {
-    /// Corrects this library's files at the start of a replica, and returns the reasons. After a crash the replica finds the same reasons
-    /// again.
+    /// Corrects this library's out-of-date files at startup, and returns why they were out of date. If a crash interrupts the call, the
+    /// next call finds the same reasons.
     ///
     /// # Errors
     /// When the disk fails.
@@ -227,8 +230,8 @@ impl Directory {
             match takeover {
                 Takeover::EarlierRelease | Takeover::OtherCheckpoint => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
-                // In an empty directory the checkpoint may just be the initial state of a wiped member, which has to ask the others as
-                // usual.
+                // Without recorded progress, the checkpoint may be just the initial state of a wiped member. Do not vouch for that member:
+                // it must ask the others as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }

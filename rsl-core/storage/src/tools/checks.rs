@@ -35,8 +35,8 @@ pub fn plan_start(
     zeroes_ahead: usize,
     usable: Usable<'_>,
 ) -> Plan {
-    // Id and version affect only the initial state of a new configuration, and whether promises in logs older than a copied
-    // checkpoint count. Here they do not count.
+    // The real member id and version are not needed. They affect only the initial state of a new configuration, and whether promises are
+    // read from logs older than a copied checkpoint. This prediction ignores those promises.
     let settings =
         RestoreSettings { initial_members, zeroes_ahead, ..settings(MemberId::EMPTY, ProtocolVersion::V6) };
     plan_for(disk, dir, &settings, (Help::None, Progress::default()), &mut SimulatedApplication { usable }).0

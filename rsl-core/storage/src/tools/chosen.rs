@@ -22,7 +22,7 @@ pub struct ChosenEnd {
     pub last: Decree,
     /// The accepted votes after `last`, oldest first. They may never be chosen.
     pub unproved: Vec<Vote>,
-    /// Why the logs cannot be followed further, although they hold more.
+    /// The error, if any, that stopped the reading before the end of the logs.
     pub problem: Option<String>,
     /// The highest ballot in the records that were read.
     pub(super) promised: Ballot,

@@ -21,7 +21,7 @@ pub enum Until {
     End,
     /// Everything before the command at this position. With index 0, that is everything before its decree.
     Position(CommandPosition),
-    /// Everything before the first batch of this time or a later one.
+    /// Restores everything before the first batch whose timestamp is at or after this time.
     Time(SystemTime),
 }
 

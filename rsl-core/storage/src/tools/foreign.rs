@@ -34,12 +34,13 @@ fn up_to_backup(backup: &CheckpointHeader, logs: &LogsAfter, names: &[Decree]) -
     if end.last < decree {
         return None;
     }
-    // A request before those that were read may have had a later time.
+    // The backup's time may come from an earlier request that was not read. So a lower time in the logs counts only if they were read from
+    // the start.
     if logs.time.is_some_and(|saved| time > saved || (time < saved && after == Decree::ZERO)) {
         return Some(format!("they have another time at decree {decree}"));
     }
-    // If one primary proposed both of the last two decrees, it was the first to propose the last decree. The next vote then cannot come
-    // from an earlier primary.
+    // If one primary proposed both of the last two decrees, it was the first to propose the last decree. The backup's next vote then cannot
+    // come from an earlier primary.
     let is_overtaken = |next: &&Vote| ballots[0] == ballots[1] && next.ballot() < ballots[1];
     proposed_next(backup).filter(is_overtaken).map(|next| other_primary(next, ballots[1]))
 }
@@ -51,17 +52,18 @@ fn after_backup(backup: &CheckpointHeader, logs: &LogsAfter) -> Option<String> {
         read_chosen(&logs.disk, &logs.dir, backup.executed, limit, &mut |vote| votes.push(vote.clone()));
     let (first, number) = (votes.first()?, backup.configuration.as_ref()?.number);
     let found = first.header().configuration;
-    // A state on disk may be at a change of the members that its backup leaves out.
+    // The logs may be one configuration ahead: the backup of a state on disk can omit a membership change at its last decree.
     if found != number && !(may_be_made(backup) && found.checked_sub(1) == Some(number)) {
         return Some(format!("decree {} has configuration {found} there, not {number}", first.decree()));
     }
-    // A restore drops a pending change of the members, so the logs of a set that began with this backup have another vote in its place.
+    // Do not compare a pending membership change. A restore drops it, so a set restored from this backup has another vote at that decree.
     let next = proposed_next(backup).filter(|next| next.reconfiguration().is_none())?;
     // A primary proposes one vote for each decree [PROTO-6]. The link of a vote covers all votes before it.
     if first.ballot() == next.ballot() && !first.same_proposal(next) {
         return Some(format!("they have another vote {}", next.position()));
     }
-    // The primary of the backup was elected before these decrees were chosen, so no lower ballot can have chosen them.
+    // The primary that proposed the backup's next vote was elected before these decrees were chosen, so no lower ballot can have chosen
+    // them.
     let is_same_configuration = votes.get(1).is_some_and(|second| second.header().configuration == number);
     (is_same_configuration && end.promised < next.ballot()).then(|| other_primary(next, first.ballot()))
 }

@@ -61,7 +61,7 @@ pub fn choose_survivor<'a>(disk: &dyn Disk, survivors: &'a [Survivor]) -> Result
 /// A new set that is to be made.
 #[derive(Clone, Copy, Debug)]
 pub struct NewSet<'a> {
-    /// Its members.
+    /// The members of the new set.
     pub nodes: &'a [Node],
     /// An existing directory. Each member gets a subdirectory that is named after its id.
     pub into: &'a Path,

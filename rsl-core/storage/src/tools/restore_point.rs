@@ -60,7 +60,7 @@ pub struct NewMember<'a> {
     pub members: &'a MemberSet,
     /// Distinguishes the set from an earlier set with the same history and member ids.
     pub token: &'a str,
-    /// The identity of its directory.
+    /// The identity of the member's directory.
     pub directory: DirectoryId,
     /// The time in seconds since 1970.
     pub now: u64,
@@ -101,14 +101,15 @@ impl RestorePoint {
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
         let (backup_path, requests) = (backup.to_owned(), sum.value());
         let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
-        // An archive may hold only the logs, and a skip may follow the cut.
+        // Also search the logs, to their end, for skipped commands. An archive may lack the repairs file, and the entry that skips a
+        // command may come after the restore point.
         if time.is_some() {
             read_chosen(disk, dir, header.executed, Decree(u64::MAX), &mut |vote| {
                 repairs.add_skips(&(timekeeping.skips)(vote));
             });
         }
         let mut repairs = repairs.before(cut.position);
-        // The backup already reflects the earlier skips. Drop them, because members may have kept different numbers of them.
+        // Drop the skipped commands that the backup already covers, because members may differ in how many of them they remember.
         repairs.skips.retain(|skip| skip.decree > header.executed);
         Ok(RestorePoint {
             backup: file,
@@ -182,20 +183,20 @@ impl RestorePoint {
         if !self.is_free(own, &unfinished).map_err(failed(own))? {
             return Err(BackupError::NotEmpty(own.to_owned()));
         }
-        // Each step is durable before the next. The unfinished checkpoint tells a repeated restore that it may overwrite the files. The log
-        // precedes the identity, because no replica starts from the log before the checkpoint has its name.
+        // Each step is durable before the next begins. If the restore is repeated, the temporary checkpoint shows that the files may be
+        // overwritten. The log is written before the identity file: with a log, no replica starts until the checkpoint has its final name.
         self.write_state(header, &unfinished)
             .and_then(|()| disk.sync_dir(own))
             .map_err(failed(&unfinished))?;
         self.write_log(own, &votes, member.members)?;
         let directory = Directory::open(Arc::clone(disk), own)?;
-        // The member may have voted from an earlier directory of this restore, so it asks the others first [HARD-395].
+        // The member may have been restored before and have voted since. So it must ask the other members before it votes [HARD-395].
         directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed(own))?;
         directory.write_repairs(&self.repairs).map_err(failed(own))?;
         let set = self.set_id(&member);
         let identity =
             Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-        // The record names no fork, so that the replica refuses every store of the old set [V7-45].
+        // The identity file does not name the old set as an ancestor, so that the replica refuses every store of the old set [V7-45].
         let record = Lineage { set, forks: Vec::new() }.record(identity.claiming(identity.claim, member.now));
         directory.write_record(&record).map_err(failed(own))?;
         publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
@@ -267,7 +268,7 @@ impl RestorePoint {
     }
 }
 
-/// The names of the logs in a directory, and its identity file, if they can continue the state after `backup`.
+/// Returns the names of the logs in `dir`, and its identity file. Fails if the logs cannot continue from the decree `backup`.
 fn examine_source(
     disk: &dyn Disk,
     dir: &Path,

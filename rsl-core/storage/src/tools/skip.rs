@@ -61,7 +61,7 @@ pub fn order_skip(
         Some(unfinished) => {
             return refused(format!("this member has ended in {unfinished}, not at position {position}"));
         }
-        // A log does not show what was executed. A member may even answer before its own log has the command.
+        // The log cannot show that the command was never applied: a member may even answer a command before its own log has it.
         None => {
             return refused(format!(
                 "this member has not ended at position {position}, so it may have applied the command \
