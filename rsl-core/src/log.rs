@@ -96,7 +96,7 @@ impl Write for Writer {
     }
 }
 
-/// An output that says how many lines it has lost, as soon as it works again.
+/// An output that counts the lines that it fails to write, and reports their number when writing works again.
 struct Lines<W> {
     output: W,
     lost: u64,

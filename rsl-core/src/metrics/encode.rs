@@ -14,7 +14,7 @@ use crate::replica::Role;
 use crate::replica::shared::Histogram;
 use crate::replica::shared::{Life, LoopReading, Reading};
 
-/// The states of all replicas, to be written.
+/// The metrics of all replicas, ready to be encoded.
 #[derive(Debug)]
 pub(super) struct Readings(pub(super) Vec<Reading>);
 
@@ -31,7 +31,7 @@ impl Collector for Readings {
 
 type Label = (&'static str, String);
 
-/// Takes a distribution from the state of a replica.
+/// A function that selects one histogram from the metrics of a replica.
 type Distribution<'a, const LOWEST: u32, const BUCKETS: usize> =
     &'a dyn Fn(&Reading) -> Histogram<LOWEST, BUCKETS>;
 
@@ -96,7 +96,7 @@ fn labels(reading: &Reading) -> [Label; 2] {
 }
 
 impl Families<'_, '_> {
-    /// A metric with any number of values per replica. Several are told apart by one more label.
+    /// Writes a metric that has any number of values per replica. An extra label distinguishes the values of one replica.
     fn metric<V: Into<Value>>(
         &mut self,
         kind: MetricType,

@@ -56,11 +56,11 @@ type Pages = dyn Fn(&str) -> Option<Page> + Send + Sync;
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Page {
-    /// Its content type.
+    /// The content type of the page.
     pub kind: &'static str,
-    /// Its further headers, with names in lower case.
+    /// Additional HTTP headers, with names in lower case.
     pub headers: &'static [(&'static str, &'static str)],
-    /// Its body.
+    /// The body of the page.
     pub text: String,
 }
 

@@ -41,7 +41,7 @@ type Hook = Box<dyn Fn(&Event, &Replica) + Send + Sync>;
 /// `b"panic"` panics.
 #[derive(Default)]
 pub(super) struct Recorder {
-    /// Called inside each callback after recording it.
+    /// A function that each callback calls after its event is recorded.
     hook: OnceLock<Hook>,
     replica: OnceLock<Replica>,
     refuse_save: AtomicBool,
@@ -79,7 +79,8 @@ impl Recorder {
         self.fails.store(true, Ordering::Relaxed);
     }
 
-    /// Reads the flag before recording the event, so that a test that reacts to this event makes only a later callback fail.
+    /// Records the event, and fails if the test has asked for a failure. That request is read first, so that a test that reacts to this
+    /// event makes only a later callback fail.
     fn note_and_fail_if_asked(&self, event: Event) {
         let fails = self.fails.load(Ordering::Relaxed);
         self.note(event);
@@ -222,7 +223,8 @@ impl TestDirectory {
     /// The address of the replica `index`. The middle bytes differ between test processes, and the last ones between
     /// tests and replicas.
     pub(super) fn ip(&self, index: u32) -> Ipv4Addr {
-        // The last byte has room for 63 tests. Further tests take their middle bytes from a distant process id.
+        // The last byte of the address distinguishes only 63 tests. For further tests, an offset is added to the process id in the middle
+        // bytes.
         let [_, _, high, low] = (std::process::id() + self.number / 63 * 4099).to_be_bytes();
         let last = self.number % 63 * 4 + index + 1;
         Ipv4Addr::new(127, high, low, u8::try_from(last).unwrap())

@@ -60,8 +60,8 @@ impl<A: Replicable> Replicated<A> {
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
         loop {
             let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
-            // A replica that is restoring its state would hold the request until the restore ends. The call could then not report
-            // `NotTaken`.
+            // Submit only to a running replica. One that is restoring its state would hold the request until the restore ends, so the call
+            // could not report `NotTaken` at its timeout.
             let submitted = match self.0.replica.shared() {
                 run if run.is_running() && !machine.is_closing() => {
                     run.forward_until(request.clone(), cookie_of(call.number()), until)

@@ -31,8 +31,8 @@ pub trait Application: Send + Sync + 'static {
     /// After an error, an older checkpoint is loaded.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
 
-    /// Hands out the present state, for instance a clone, to be written like [`save`](Self::save) on another thread. Commands are applied
-    /// meanwhile. Without a snapshot, a member applies nothing and cannot lead while it saves.
+    /// Returns a snapshot of the current state, such as a clone. Another thread saves it in the format of [`save`](Self::save), while
+    /// further commands are applied. Without a snapshot, a member applies nothing and cannot lead while it saves.
     fn snapshot(&self) -> Option<Snapshot> {
         None
     }
@@ -84,8 +84,8 @@ pub trait Timed {
     /// submitted a request so far, by the clocks of a majority. It never goes back, unless an operator resets it.
     fn advance(&mut self, now: SystemTime);
 
-    /// When [`advance`](Self::advance) should be called next at the latest, for instance to end a lease. The library calls `alarm` after
-    /// each batch of commands. Without a leader the call of `advance` comes late.
+    /// The latest time at which [`advance`](Self::advance) should next be called, for instance to end a lease. The library calls `alarm`
+    /// after each batch of commands. While the set has no leader, `advance` is delayed.
     fn alarm(&self) -> Option<SystemTime>;
 }
 

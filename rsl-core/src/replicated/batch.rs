@@ -1,4 +1,4 @@
-//! The commands of one decree, on their way through the application.
+//! The batch of commands that the application applies for one decree.
 
 use std::cell::Cell;
 use std::fmt;
@@ -37,7 +37,7 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
         self.untyped.time().system()
     }
 
-    /// Calls `apply` for each command. Returns what has to be stored in the same transaction.
+    /// Calls `apply` for each command. Returns the [`Notes`] that must be stored in the same transaction.
     ///
     /// # Errors
     /// The first error that `apply` returns.

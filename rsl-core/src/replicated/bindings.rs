@@ -43,7 +43,7 @@ pub fn with_log(settings: Settings, log: u32) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
 }
 
-/// Lets the health of the replica show when the thread that completes its calls is stuck.
+/// Lets the health check detect, through `stopwatch`, that the thread that completes the replica's calls is stuck.
 #[must_use]
 pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settings {
     settings.setup(move |setup| crate::replica::Setup { completions: Some(Arc::clone(&stopwatch)), ..setup })
@@ -66,7 +66,7 @@ pub fn run<Command, Answer: Codec, E>(
     batch.run_bytes(apply)
 }
 
-/// The first half of [`Replicated::write_with_key`], after which the bytes of the key are no longer needed.
+/// The first half of [`Replicated::write_with_key`], which checks and hashes the key. The key's bytes are not needed afterwards.
 ///
 /// # Errors
 /// When the key or its retention is invalid.
@@ -101,13 +101,13 @@ pub async fn next<A: Replicable>(
     stream.next_with_answer().await
 }
 
-/// Where a [subscription](Replicated::subscribe) continues this stream.
+/// The position from which a [subscription](Replicated::subscribe) can continue this stream.
 #[must_use]
 pub fn named_position<A: Replicable>(stream: &Stream<A>) -> Position {
     stream.named_position()
 }
 
-/// Whether the member is cut off from its set. A stream without a next command then fails with [`StreamError::TimedOut`].
+/// Whether the member is cut off from its set. If so, a stream that has run out of commands fails with [`StreamError::TimedOut`].
 #[must_use]
 pub fn is_cut_off<A: Replicable>(member: &Replicated<A>) -> bool {
     member.0.machine.freshness.is_cut_off()
@@ -130,7 +130,7 @@ pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progre
     member.progress()
 }
 
-/// Like [`Replicated::read`], with the position from which a stream continues that state.
+/// Like [`Replicated::read`], but also returns the position from which a stream yields the commands after the read.
 ///
 /// # Errors
 /// Like [`Replicated::read`].

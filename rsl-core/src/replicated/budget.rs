@@ -30,7 +30,7 @@ impl Drop for Share<'_> {
     }
 }
 
-/// Counts the bytes of a command, up to a limit.
+/// A writer that only counts the bytes of a command. Its fields are the count and the limit.
 struct Length(u64, u64);
 
 impl Write for Length {

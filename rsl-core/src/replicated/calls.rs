@@ -30,15 +30,15 @@ enum Call<T> {
     Abandoned,
 }
 
-/// All calls of a replica by number. A number is used again only after its request has ended, so every request ends its own
-/// call.
+/// The pending calls of a replica, by call number. A number is reused only after its request has ended, so an answer never reaches the
+/// wrong call.
 #[derive(Debug)]
 pub(super) struct Calls<T>(Mutex<Table<T>>);
 
 #[derive(Debug)]
 struct Table<T> {
     calls: Slab<Call<T>>,
-    /// No call times out before this timer is due. Sharing one timer keeps each call cheap.
+    /// One timer for the deadlines of all calls, which keeps each call cheap. No call times out before this timer is due.
     timer: Option<Timer>,
     /// Whether other calls were waiting when the last call with a time limit began.
     has_had_company: bool,

@@ -27,8 +27,9 @@ const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl<A: Replicable> Replicated<A> {
     /// Changes the members of the set to `members`, and waits until the change is complete. Call it at any member. New replicas must have
-    /// been started with [`Settings::joining`](super::Settings::joining). They follow without a vote until they are up to date. Then one
-    /// change gives them their votes and removes the others. A step is postponed while it would leave the set without a working majority.
+    /// been started with [`Settings::joining`](super::Settings::joining). They are non-voting until they are up to date. Then one change
+    /// makes them voting members, and removes the members that are not listed. A step is postponed while it would leave the set without a
+    /// working majority.
     ///
     /// The set continues the change after a fail-over, and also if you drop the future. A later call replaces the list, and
     /// [`cancel_member_change`](Self::cancel_member_change) cancels the change. A call that lists exactly the voters from before the change
@@ -53,7 +54,7 @@ impl<A: Replicable> Replicated<A> {
         self.wish(Edit::Add(member.node.clone()), vec![member]).await
     }
 
-    /// Gives a non-voting member its vote, as soon as it is up to date.
+    /// Makes a non-voting member a voting member, as soon as it is up to date.
     ///
     /// # Errors
     /// Like [`set_members`](Self::set_members), and when there is no such member.
@@ -197,7 +198,7 @@ fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&Wis
         };
         if is_sent {
             last = None;
-            // The caller may have given up.
+            // A failed send is ignored, because the caller may have stopped waiting.
             let _ = sender.try_send(state.clone());
         }
         !is_over && !sender.is_closed()

@@ -38,7 +38,7 @@ pub enum WriteError {
     /// numbers its requests can repeat this one.
     #[error("the outcome is unknown{}", named(.0))]
     Unknown(Option<Leader>),
-    /// A later request of the same client was executed. The answer to this one is forgotten.
+    /// A later request of the same client was executed. The set no longer has the answer to this request.
     #[error("a later request of this client was executed")]
     Outdated,
     /// This request was executed before, and its answer cannot be repeated: later answers have evicted it, it could not be encoded, or its
@@ -61,7 +61,8 @@ pub enum WriteError {
     /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
     #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
     KeysFull,
-    /// The request was older than the retention of its key when the set came to apply it. An earlier attempt may have been executed.
+    /// The retention period of the idempotency key had ended before the request could be applied. An earlier attempt may have been
+    /// executed.
     #[error(
         "the outcome is unknown: the retention of the key was over before the request was applied, or the time of the set is ahead \
          (see docs/RECOVERY.md#a-wrong-clock)"

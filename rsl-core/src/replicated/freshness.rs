@@ -14,10 +14,11 @@ use super::Progress;
 use crate::replica::Replica;
 use crate::replica::timer::Timer;
 
-/// The usual time between two reads, and the shortest one.
+/// The usual and the shortest interval between two periodic consistent reads.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// The number of background reads within the maximum age that callers accept. With several reads, one slow read fails no caller.
+/// How many background reads are made within the maximum age that callers accept. There are several, so that one slow read does not make a
+/// caller's read fail.
 const READS_PER_AGE: u32 = 4;
 /// After a caller has asked for a small maximum age, the interval between reads stays short for this long.
 const WANTED_FOR: Duration = Duration::from_secs(60);
@@ -30,9 +31,10 @@ pub(super) struct Freshness {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// A value of `Progress::run`, and a time. The state of that run contains every write that was answered before that time.
+    /// The state's load count (`Progress::run`), and a time. Until it is loaded again, the state contains every write that was acknowledged
+    /// before that time.
     current: Option<(u64, Instant)>,
-    /// The smallest age that callers have asked for lately, and when.
+    /// The smallest maximum age that a caller has asked for recently, and the time of that call.
     wanted: Option<(Duration, Instant)>,
     /// `None` before the start and after the end.
     reader: Option<Arc<Reader>>,
@@ -46,7 +48,7 @@ struct Reader {
     progress: watch::Sender<Progress>,
     read_timeout: Duration,
     started: Instant,
-    /// Each read that waits for its answer holds a clone.
+    /// Counts the pending background reads: each of them holds a clone of this `Arc`.
     open: Arc<()>,
 }
 
@@ -77,7 +79,7 @@ impl Freshness {
         }
     }
 
-    /// If the state was current at most `age` ago, returns the value that `Progress::run` had then.
+    /// If the state was up to date at most `age` ago, returns the state's load count (`Progress::run`) at that time.
     pub(super) fn run_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
         let (mut known, now) = (self.known.lock(), Instant::now());
         let run = known.current.filter(|(_, at)| now.duration_since(*at) <= age).map(|(run, _)| run);
@@ -91,8 +93,8 @@ impl Freshness {
         run
     }
 
-    /// Whether this member has not been current for about as long as a read would wait. Meanwhile the watchers of its progress wake at
-    /// intervals.
+    /// Whether this member has failed to confirm that it is up to date for about one read timeout. While that lasts, the watchers of its
+    /// progress are woken at intervals.
     pub(super) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::SeqCst)
     }
@@ -105,7 +107,7 @@ impl Freshness {
     fn tick(self: &Arc<Self>) {
         let mut known = self.known.lock();
         known.wanted.take_if(|(_, at)| at.elapsed() > WANTED_FOR);
-        // The replica may have ended before the start of these reads.
+        // Stop the periodic reads if the replica has ended, which may have happened before they were started.
         known.reader.take_if(|reader| reader.progress.borrow().has_ended);
         let Some(reader) = known.reader.clone() else { return };
         let (interval, is_cut_off) = (known.interval(&reader), known.is_overdue(&reader));
@@ -126,12 +128,13 @@ impl Freshness {
             return;
         }
         let (own, open) = (Arc::clone(self), Arc::clone(&reader.open));
-        // After a refusal, the next read follows as usual.
+        // A refusal is ignored, because the next periodic read is already scheduled.
         let _ = reader.replica.when_current(reader.read_timeout, move |answer| {
             drop(open);
             if answer.is_ok() {
                 own.confirm(run, begun);
-                // A read that has waited through an outage says little about the present.
+                // A read confirms only that the member was up to date when the read began. If that was long ago, as after an outage, read
+                // again at once.
                 if begun.elapsed() > 2 * interval {
                     own.schedule(&mut own.known.lock(), Instant::now());
                 }

@@ -47,7 +47,7 @@ pub struct Progress {
     pub is_leader: bool,
     /// The last applied decree.
     pub applied: Decree,
-    /// How often the application was loaded: at the start, and when the replica restarts in place.
+    /// How many times the application's state was loaded. It is loaded at the start, and at each restart in place.
     pub run: u64,
     /// The replica has ended, and with it all calls.
     pub has_ended: bool,
@@ -189,7 +189,8 @@ impl<A: Replicable> Replicated<A> {
         machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let runtime = Handle::try_current().ok();
-        // A runtime of one thread runs its tasks only while somebody blocks on it, and calls may come from elsewhere.
+        // Use only a runtime that always runs its tasks. A single-threaded runtime runs them only inside `block_on`, but calls may come
+        // from other threads.
         let is_driven = |runtime: &Handle| {
             settings.has_own_runtime || runtime.runtime_flavor() == RuntimeFlavor::MultiThread
         };
@@ -379,13 +380,14 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the time of the
-    /// check, because the guarantee does not hold after the state is loaded again. The first wait of a read sets `until`.
+    /// check, because the guarantee does not hold after the state is loaded again. The read's deadline, `until`, is set when the read first
+    /// has to wait.
     async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
             let run = machine.progress.borrow().run;
             if self.0.replica.is_current() {
-                // Nothing else would make a loop of reads give way to other tasks.
+                // Yield now and then. Otherwise a caller that reads in a loop would starve other tasks.
                 tokio::task::coop::consume_budget().await;
                 return Ok(run);
             }
@@ -422,7 +424,7 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Makes a consistent read, whose success also counts for local reads and streams.
+    /// Makes a consistent read. If it succeeds, records that this member is up to date, which local reads and streams rely on.
     pub(super) async fn confirm_current(&self) -> Result<(), ReadError> {
         let begun = Instant::now();
         self.read_state(State::run).await.map(|run| self.0.machine.freshness.confirm(run, begun))
@@ -467,7 +469,8 @@ impl<A: Replicable> Replicated<A> {
         Err(ReadError::Stopped)
     }
 
-    /// The role and the position of this member, now and when they change. A borrowed value holds up other watchers, but not the member.
+    /// The role and the position of this member, now and when they change. Holding a `borrow()` of the receiver delays other watchers, but
+    /// not the member.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Progress> {
         self.0.machine.watchers.add(&self.0.machine.progress)

@@ -48,7 +48,7 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
     }))
 }
 
-/// Fails if a sealed command of the log has a field that was dropped when it was decoded.
+/// Fails if decoding has dropped a field of a sealed command, which is a command whose bytes end in `SEAL`.
 ///
 /// # Errors
 /// The error names the dropped field.

@@ -9,7 +9,8 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Key, Kind};
 
 const LONGEST_KEY: usize = 1024;
-/// The clocks of the members may differ by this much, so a request with a shorter retention could be too old when it arrives.
+/// The shortest retention of a key. The members' clocks may differ by this much, so a shorter retention could expire before the request
+/// arrives.
 const SHORTEST_RETENTION: Duration = Duration::from_secs(1);
 
 /// The hash of a key, and its retention in microseconds.

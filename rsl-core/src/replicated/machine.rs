@@ -1,4 +1,4 @@
-//! Connects the core to the executor of a replica, and to the calls that wait.
+//! Connects the application's `Core` to the replica's executor, and to the callers that wait for answers.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use crate::storage::CheckpointReader;
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
 
-/// Marks the cookie of a request that holds a permit of [`Machine::numbered_slots`].
+/// This bit is set in the cookie of a request that holds a permit of [`Machine::numbered_slots`].
 const HAS_SLOT: u64 = 1 << 63;
 
 /// The result that the caller of a successful request gets.
@@ -36,11 +36,12 @@ pub(super) enum Reply<T> {
 
 pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 
-/// The outcomes of calls, by their number.
+/// Pairs of a call number and the outcome of that call.
 type Answers<T> = Vec<(usize, Outcome<T>)>;
 
 pub(super) struct Machine<A: Replicable> {
-    /// The watchers of `progress` wake when the core's term as leader ends, and when the core has recovered.
+    /// The application with its replication state. The watchers of `progress` are woken when its term as leader ends, and when it has
+    /// recovered.
     pub(super) core: Core<Typed<A>>,
     pub(super) turnstile: Turnstile,
     pub(super) freshness: Arc<Freshness>,
@@ -48,17 +49,18 @@ pub(super) struct Machine<A: Replicable> {
     is_closing: AtomicBool,
     /// The alarm timer, if the application keeps time.
     pub(super) alarm: Option<Arc<AlarmTimer>>,
-    /// The zero of the core's clock.
+    /// The instant from which the clock of `core` counts.
     created: std::time::Instant,
-    /// Each numbered request of this leader holds one permit until it is executed or aborted.
+    /// Limits the leader's pending requests that have a request number. Each holds one permit until it is executed or aborted.
     pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
-    /// The channel to the task that completes the calls of a decree. Without that task, the execution thread completes them.
+    /// The channel to the task that completes the waiting calls after a decree is applied. Without that task, the execution thread
+    /// completes them.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) watchers: Watchers,
-    /// Signals each event that can change whom this member takes for the leader.
+    /// Signals each event that may change which member this member considers the leader.
     pub(super) leader: watch::Sender<()>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
@@ -128,8 +130,8 @@ impl<A: Replicable> Machine<A> {
         if self.is_closing() { Err(Refused::ShuttingDown) } else { Ok(()) }
     }
 
-    /// Waits for a checkpoint of this decree or a later one. `None` if `term` ends first: only a leader gets the checkpoints of other
-    /// members.
+    /// Waits for a checkpoint of `decree` or later. Returns `None` if this member's `term` as leader ends first, because only a leader
+    /// copies the checkpoints of other members.
     pub(super) async fn checkpoint_of(&self, decree: Decree, term: Term) -> Option<PathBuf> {
         let mut checkpoint = self.checkpoint.subscribe();
         let has_ended = |newest: &Option<(Decree, PathBuf)>| {
@@ -159,7 +161,7 @@ impl<A: Replicable> Machine<A> {
         }
         // Wake a single caller directly, because waking the helper task would take just as long.
         let unsent = match self.ends_calls.as_ref().filter(|_| answers.len() > 1) {
-            // The runtime may have ended.
+            // Sending fails if the async runtime has ended. This thread then completes the calls itself.
             Some(ends_calls) => ends_calls.send(answers).err().map(|unsent| unsent.0),
             None => Some(answers),
         };
@@ -178,7 +180,7 @@ impl<A: Replicable> Machine<A> {
     fn notify_status(&self, is_primary: bool) {
         if is_primary {
             self.alarm.iter().for_each(|alarm| alarm.wake());
-            // The node may have work that waits for this member to take requests.
+            // Wake the loop, because the node may have postponed work until this member accepts requests.
             if let Some(replica) = self.replica.get() {
                 replica.shared().mailbox.wake();
             }
@@ -312,7 +314,7 @@ impl<A: Replicable> node::Host for Machine<A> {
                 self.fail(error);
             }
         }
-        // Publishing the new `run` below makes the reads retry that the restart has interrupted.
+        // The new load count, `run`, is published below. That makes the reads that the restart has interrupted try again.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
         // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
         let applied = applied.max(self.core.state().decree());
@@ -325,12 +327,14 @@ impl<A: Replicable> node::Host for Machine<A> {
         let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _closed = self.turnstile.close();
         match self.core.execute(vote, self, &mut waiting) {
-            // A starting replica has no thread of its own for a panic to end, so it returns the failure instead.
+            // Resume the application's panic, unless the replica is starting. A starting replica runs on its caller's thread, and returns
+            // the failure instead.
             Err(ended)
                 if ended.is_panic
                     && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>
             {
-                // The panic's own message has no position, and the service may never print why its replica has ended.
+                // Log the reason here: the panic message lacks the command's position, and the service may never print why its replica has
+                // ended.
                 tracing::error!(why = ended.why, "the application cannot continue: the replica stops");
                 std::panic::resume_unwind(Box::new(ended.why))
             }

@@ -1,4 +1,4 @@
-//! Settings as pairs of a name and a text, as a configuration has them.
+//! Settings as (name, value) pairs of strings, as in a configuration file.
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ fn is_among(names: &[&str], name: &str) -> bool {
 
 impl Named {
     /// # Errors
-    /// When a name is unknown, or a value of the table of settings is wrong.
+    /// When a name is unknown, or a setting from the settings table has an invalid value.
     pub fn new(pairs: Vec<(String, String)>) -> Result<Named, String> {
         let named = Named(pairs);
         for (name, value) in named.of_setup().chain(named.of_replicated()) {
@@ -41,7 +41,7 @@ impl Named {
             .filter_map(|setting| self.last(setting.name))
     }
 
-    /// The last pair with this name, unless its value is blank.
+    /// The last (name, value) pair with this name. `None` if there is no such pair, or its value is blank.
     fn last(&self, name: &str) -> Option<&(String, String)> {
         let found = self.0.iter().rfind(|(written, _)| is_among(&[name], written));
         found.filter(|(_, value)| !value.trim().is_empty())
@@ -130,7 +130,8 @@ impl Named {
         if !setup.config().member_id_in_working_dir {
             return Err("member_id_in_working_dir is off, but a restore writes into a directory with the id of the member".to_owned());
         }
-        // All members must write the same set. Each announces its client address when it runs.
+        // Leave out the client addresses, because every restored member must store the same member list. Each member announces its client
+        // address when it runs.
         let members: Vec<_> =
             self.members()?.into_iter().map(|member| member.with_client_address("")).collect();
         if members.is_empty() {
@@ -153,7 +154,7 @@ impl Named {
     fn adjust(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
         let named = self.clone();
         move |mut settings: Settings| {
-            // The settings of `Replicated` are set at once, so that a later call of their method in `Settings` overrides them.
+            // Apply the settings of `Replicated` now, so that a later call of a `Settings` method can override them.
             for (name, value) in named.of_replicated() {
                 settings.config.0.set(name, name, value.as_ref()).expect("it was checked");
             }

@@ -23,36 +23,35 @@ pub trait DiskApplication: Send + Sync + 'static {
     /// What a write returns.
     type Answer: Codec;
 
-    /// Applies a batch with [`Batch::run`], and stores the notes that `run` returns in the same transaction. The transaction need not be
-    /// durable yet, but a crash must keep or lose it as a whole. If it is lost, all later transactions must be lost too. An invalid command
-    /// needs an answer that says so, not an error.
+    /// Applies a batch with [`Batch::run`], and stores the [`Notes`] that `run` returns in the same transaction. The transaction need not
+    /// be durable yet, but a crash must keep or lose it as a whole. If it is lost, all later transactions must be lost too. An invalid
+    /// command needs an answer that says so, not an error.
     ///
     /// # Errors
     /// When the store fails.
     fn apply(&mut self, batch: Batch<'_, Self::Command, Self::Answer>) -> StoreResult<()>;
 
-    /// Stores these notes, of which there may be none, and makes everything durable. It is called about once a second while there
-    /// are writes.
+    /// Stores `notes`, which may be empty, and makes all changes durable. It is called about once a second while there are writes.
     ///
     /// # Errors
     /// When the store fails.
     fn sync(&mut self, notes: Notes) -> StoreResult<()>;
 
-    /// The note that was stored last under this key.
+    /// Returns the value of the [`Notes`] that was last stored under this key.
     ///
     /// # Errors
     /// When the store fails.
     fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>>;
 
-    /// Hands out the present state, for instance as a read transaction. It is written on another thread while batches are applied.
-    /// The library sends its notes by itself, so leave them out.
+    /// Returns a snapshot of the current state, such as a read transaction. Another thread saves the snapshot while further batches are
+    /// applied. Leave out the [`Notes`], which the library sends separately.
     ///
     /// # Errors
     /// After an error, the copy or the backup fails, and this member continues.
     fn snapshot(&self) -> StoreResult<Snapshot>;
 
-    /// Replaces the state by what a snapshot has written, and leaves the notes alone. It may take several transactions: after a crash
-    /// `load` is called again.
+    /// Replaces the state with the data that a snapshot has written, and leaves the [`Notes`] unchanged. It may use several transactions,
+    /// because `load` is called again after a crash.
     ///
     /// # Errors
     /// When the store fails.

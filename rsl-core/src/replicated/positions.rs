@@ -17,7 +17,8 @@ use crate::types::SetId;
 
 const IS_NAMED: u32 = 1 << 31;
 const INDEX_BITS: u32 = 16;
-/// The highest hash is left out, because a program may use the highest index for the end of a decree.
+/// The number of possible hash values. The value `0x7fff` is excluded, because it could produce the highest index, which a program may use
+/// to mean the end of a decree.
 const HASHES: u32 = 0x7fff;
 
 /// A hash of the identity of a set.
@@ -29,7 +30,7 @@ impl History {
         History(u32::try_from(set.fingerprint() % u64::from(HASHES)).unwrap_or_default())
     }
 
-    /// Encodes this history into the position `at`. Returns `at` unchanged if its numbers leave no room for the history.
+    /// Encodes this hash of the set's identity into the position `at`. Returns `at` unchanged if its numbers leave no room for the hash.
     pub(super) fn name(self, at: Position) -> Position {
         if at.decree.0 == 0 || at.index >> INDEX_BITS != 0 {
             return at;
@@ -37,7 +38,7 @@ impl History {
         Position { decree: at.decree.previous(), index: IS_NAMED | self.0 << INDEX_BITS | at.index }
     }
 
-    /// Splits `at` into the plain position and the history that is encoded in it, if any.
+    /// Splits `at` into the plain position and the hash of the set's identity that is encoded in it, if any.
     pub(super) fn split(at: Position) -> (Position, Option<History>) {
         let hash = (at.index & !IS_NAMED) >> INDEX_BITS;
         if at.index < IS_NAMED || hash == HASHES || at.decree.0 == u64::MAX {

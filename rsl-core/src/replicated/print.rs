@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::ser::{self, Serialize};
 
-/// What a serializer has seen of a value.
+/// The hash of a value, and the properties that were found while hashing it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Print {
     pub(super) hash: u64,
@@ -14,20 +14,20 @@ pub(super) struct Print {
     is_blank: bool,
     /// JSON writes the value as `null`.
     is_null: bool,
-    /// A part of the value is `null` in JSON, and comes back as something else.
+    /// Whether JSON would lose a part of the value, by writing it as a `null` that decodes to a different value.
     pub(super) is_lost: bool,
 }
 
-/// What the hash is for.
+/// The serializer that hashes a value. Each variant hashes for a different purpose.
 #[derive(Clone, Copy)]
 pub(super) enum Printer<'a> {
-    /// The comparison of a command with its decoded copy, whose sets may have any order.
+    /// Hashes the whole value, to compare a command with its decoded copy. The order within sets is ignored.
     Whole,
     /// Like `Whole`, and also collects the keys of the fields that look like defaults.
     NotingBlanks(&'a RefCell<HashSet<u64>>),
     /// Like `Whole`, but ignores the values of the fields with these keys.
     Without(&'a HashSet<u64>),
-    /// Collects each scalar other than `null`, with the nearest enclosing key.
+    /// Collects a (key, value) pair of hashes for each scalar other than `null`. The second field is the hash of the nearest enclosing key.
     Scalars(&'a RefCell<Vec<(u64, u64)>>, u64),
 }
 

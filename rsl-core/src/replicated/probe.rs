@@ -1,4 +1,4 @@
-//! What [`testing`](crate::testing) needs of the inside of a member.
+//! Gives the [`testing`](crate::testing) module access to the internals of a member.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::node::replicated::{
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
 
-/// Reads a note of a state on disk, without the exclusive access that the core has.
+/// Reads one entry of the `Notes` in an application's store. Unlike `Core`, it needs no exclusive access to the application.
 pub(crate) type ReadNote<A> = fn(&A, u32) -> io::Result<Option<Vec<u8>>>;
 
 /// The bytes of the answers of one batch. An answer that cannot be encoded is `None`.
 pub(crate) type Answers = Vec<Option<Vec<u8>>>;
 
-/// A whole state, as a checkpoint has it. It holds nothing that is later than its decree and its time.
+/// A whole state in the format of a checkpoint. It contains no change from after `decree` or `time`.
 pub(crate) struct Saved {
     pub(crate) bytes: Vec<u8>,
     pub(crate) decree: Decree,
@@ -28,7 +28,7 @@ pub(crate) struct Saved {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Like [`read`](Self::read), with a decree that changes whenever the state may have changed.
+    /// Like [`read`](Self::read), but also returns a decree that changes whenever the state may have changed.
     pub(crate) async fn read_with_decree<R>(
         &self,
         read: impl FnOnce(&A) -> R,
@@ -50,7 +50,7 @@ impl<A: Replicable> Replicated<A> {
         Ok([before, view(empty)])
     }
 
-    /// The present state. `None` if no request has reached it.
+    /// Saves the current state to memory. Returns `None` if no request has been applied yet.
     pub(crate) fn saved(&self) -> io::Result<Option<Saved>> {
         let (core, mut bytes) = (&self.0.machine.core, Vec::new());
         if core.state().decree() == Decree::ZERO {
@@ -75,7 +75,7 @@ pub(crate) struct Standalone<A: Replicable> {
     host: StandaloneHost,
 }
 
-/// Holds the last alarm.
+/// The host of a `Standalone`. It stores the alarm time that the application has last asked for.
 #[derive(Default)]
 struct StandaloneHost(Mutex<Option<Time>>);
 
@@ -93,7 +93,7 @@ impl Host for StandaloneHost {
         *self.0.lock() = alarm.at;
     }
 
-    /// A default is enough, because there is no node that would read this state.
+    /// Returns a default `ServiceState`, because a standalone core has no node that would read it.
     fn service(&self) -> Arc<ServiceState> {
         Arc::default()
     }
@@ -117,7 +117,7 @@ impl<T: super::Codec, F: FnMut()> Callers<Typed<T>> for Collector<F> {
 }
 
 impl<A: Replicable> Standalone<A> {
-    /// Creates the core. As in a replica, a call of [`load`](Self::load) must follow.
+    /// Creates a `Core` without a replica. The caller must call [`load`](Self::load) next.
     pub(crate) fn new(open: impl Fn() -> A + Send + Sync + 'static) -> Standalone<A> {
         let mut application = open();
         let create: Create<Typed<A>> = Box::new(move || Typed(open()));
@@ -125,7 +125,7 @@ impl<A: Replicable> Standalone<A> {
         Standalone { core: Core::new(Typed(application), create, 0), host: StandaloneHost::default() }
     }
 
-    /// Loads a saved state. Without one, a state on disk continues as it is.
+    /// Loads a saved state. If `saved` is `None`, an application on disk keeps the state that is in its store.
     pub(crate) fn load(&self, saved: Option<(&mut dyn Read, Decree)>) -> io::Result<()> {
         self.core.load(saved, 1, &self.host)
     }
@@ -174,7 +174,8 @@ impl<A: Replicable> Standalone<A> {
         self.core.state().decree()
     }
 
-    /// Checks that the stored notes hold `decree`, and the same time and clients as the core, as needed for a restart.
+    /// Checks that the `Notes` in the store record `decree`, and the same time and clients as `Core` has in memory. A restart depends on
+    /// these values.
     pub(crate) fn check_notes(&self, note: ReadNote<A>, decree: Decree) -> io::Result<()> {
         let state = self.core.state();
         let note = |key| note(&state.application().0, key);

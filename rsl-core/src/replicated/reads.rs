@@ -13,8 +13,8 @@ use crate::replica::{Refused, Replica, timer};
 /// The maximum number of reads that share one query.
 const MOST: usize = 4096;
 
-/// Reads get their answers in portions of this size. The queue of a thread of tokio holds that many tasks, and they run while their memory
-/// is still in the cache.
+/// The number of reads that are answered at once. That many tasks fit in the queue of one tokio thread, and run while their memory is still
+/// in the cache.
 const PORTION: usize = 128;
 
 /// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this takes no system call.
@@ -30,7 +30,7 @@ async fn give_way() {
     std::future::poll_fn(once).await;
 }
 
-/// The answer of the replica. `None` means that the replica was not asked, so the read has to ask by itself.
+/// The replica's answer to a shared query. `None` means that no query was made, so the read must send its own.
 type Answer = Option<Result<(), Refused>>;
 
 pub(super) struct Reads {
@@ -59,7 +59,7 @@ impl Reads {
         timer::deadline(self.timeout)
     }
 
-    /// Waits until the local state contains everything that was answered before this call, at most until `until`.
+    /// Waits until the local state contains every write that was acknowledged before this call, or until the deadline `until`.
     pub(super) async fn until_current(&self, until: Instant) -> Result<(), Refused> {
         let mut helper = self.begun.as_ref();
         loop {
@@ -76,7 +76,7 @@ impl Reads {
     }
 }
 
-/// Reads that wait for the same answer. Each one gets an answer in any case.
+/// Reads that share one query to the replica. Each read gets an answer, even if the group is dropped.
 struct Group {
     calls: Arc<Calls<Answer>>,
     numbers: Vec<usize>,
@@ -103,8 +103,8 @@ impl Drop for Group {
     }
 }
 
-/// The reads that have begun and are in no group yet. When the runtime ends, the channel is closed first, and then these reads are ended.
-/// Reads in a group are ended only by that group: ending a call number twice could answer a later read that reuses the number.
+/// The reads that have begun but are not in a `Group` yet. When the runtime ends, the channel is closed and these reads are completed. Only
+/// a `Group` completes its own reads, because completing a call number twice could answer a later read that reuses the number.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<Answer>>,
@@ -116,7 +116,7 @@ impl Drop for Begun {
         let mut left = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
         let drain = async { while self.begun.recv_many(&mut left.numbers, MOST).await > 0 {} };
         let mut drain = std::pin::pin!(tokio::task::coop::unconstrained(drain));
-        // This loop waits only for a caller that is in the middle of sending.
+        // The channel is closed, so this loop waits only for a sender that has already begun to send.
         while drain.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             std::thread::yield_now();
         }
@@ -130,7 +130,7 @@ impl Begun {
             if self.begun.recv_many(&mut group.numbers, MOST).await == 0 {
                 return;
             }
-            // Other tasks that are ready to run may read, too.
+            // Let the other ready tasks run first, so that their reads can join this group.
             give_way().await;
             while group.numbers.len() < MOST
                 && let Ok(number) = self.begun.try_recv()
@@ -138,7 +138,7 @@ impl Begun {
                 group.numbers.push(number);
             }
             let runtime = runtime.clone();
-            // If the replica refuses, it drops the group, and each read then asks by itself.
+            // If the replica refuses the query, it drops `group`. Each read of the group then sends its own query.
             let _ = replica.when_current(timeout, move |answer| {
                 // Waking many tasks from the runtime costs far less than from another thread.
                 runtime.spawn(group.end_in_portions(answer));

@@ -70,8 +70,8 @@ pub(super) fn encode<C: Codec>(
     limit: u64,
     wants_seal: bool,
 ) -> io::Result<Bytes> {
-    // The codec is the user's code, and may panic or write a command itself. A destructor may write a command after its thread's `SPACE`
-    // has been destroyed.
+    // Take the buffer out of `SPACE`, because the user's codec may panic or submit another command. Use `try_with`, because a destructor
+    // may submit a command after `SPACE` has been destroyed.
     let mut space = SPACE.try_with(Cell::take).unwrap_or_default();
     if space.capacity() < PIECE / 64 {
         space = BytesMut::with_capacity(PIECE);

@@ -107,7 +107,7 @@ impl Member {
         Member { node: self.node.voting(false), ..self }
     }
 
-    /// Whether the member has a vote.
+    /// Whether the member is a voting member.
     #[must_use]
     pub fn is_voting(&self) -> bool {
         self.node.is_voting()
@@ -222,7 +222,7 @@ impl Settings {
     /// Changes parameters of the replica.
     #[must_use]
     pub fn config(mut self, change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Settings {
-        // `change` may return a fresh builder, which has no methods for these settings.
+        // Preserve these settings. `change` may return a fresh builder, and `ConfigBuilder` has no methods to set them again.
         let Config { read_timeout, stream_memory, key_memory, stop_host, .. } = self.config.0;
         self.config = change(self.config);
         let config = &mut self.config.0;

@@ -1,4 +1,4 @@
-//! Adapts a typed application, in memory or on disk, to the core, which works with bytes.
+//! Adapts a typed application, in memory or on disk, to the node's `Core`, which works with bytes.
 
 use std::convert::Infallible;
 use std::io::{self, Read, Write};

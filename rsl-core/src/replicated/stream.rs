@@ -11,8 +11,8 @@ use super::request::decode;
 use super::{Position, Progress, ReadError, Replicable, Replicated};
 use crate::node::replicated::AppliedDecree;
 
-/// A stream decodes this many commands at once. The C ABI makes a new stream for each of its portions, so a long batch must not be
-/// decoded whole.
+/// The number of commands that a stream decodes at once. The C ABI creates a new stream each time it fetches some commands, so decoding a
+/// whole long batch would waste work.
 const DECODED_AHEAD: usize = 128;
 
 /// A command that was applied.
@@ -23,7 +23,7 @@ pub struct Applied<Command> {
     pub position: Position,
     /// The time of the command's batch. It advances with each command only for an application that keeps time.
     pub time: SystemTime,
-    /// The command. `None` if the application only got a new time, which its alarm had asked for.
+    /// The command. `None` for an entry that only advanced the time, because the application's alarm was due.
     pub command: Option<Command>,
 }
 
@@ -50,9 +50,10 @@ pub enum StreamError {
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
-    /// The position of the next command to decode. Earlier commands wait decoded in `ready`, and come from the decree `taken`.
+    /// The position of the next command to decode. `ready` holds the commands that are already decoded, which come from the log entry in
+    /// `taken`.
     next: Position,
-    /// The history that is encoded in the starting position. It is cleared once it has matched this member's history.
+    /// The hash of the set's identity that the starting position contains. It is cleared once it has matched this member's set.
     history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
     taken: Option<Arc<AppliedDecree>>,
@@ -81,7 +82,7 @@ impl<A: Replicable> Stream<A> {
                 return Ok(applied);
             }
             let has_ended = self.progress.borrow_and_update().has_ended;
-            // The member may have dropped a decree that the stream has begun to read.
+            // Finish the log entry that the stream already holds, because the member may have dropped that entry from its recent commands.
             let found = match self.taken.as_ref().filter(|decree| self.next < decree.next_position()) {
                 Some(decree) => Ok(Some(Arc::clone(decree))),
                 None => self.replicated.0.machine.core.recent().find(self.next),
@@ -106,7 +107,8 @@ impl<A: Replicable> Stream<A> {
     ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
         let applied = self.next().await?;
         if self.replicated.0.replica.shared().progress.is_refuted() {
-            // This member's answers are wrong. The reader gets a state again once the member is repaired.
+            // This member's state is known to be wrong, and so are its answers. This error makes the subscriber read the state again, after
+            // the member is repaired.
             return Err(StreamError::FellBehind { oldest: self.next });
         }
         let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
@@ -120,12 +122,13 @@ impl<A: Replicable> Stream<A> {
         self.ready.front().map_or(self.next, |applied| applied.position)
     }
 
-    /// Like [`position`](Self::position), but with the set's history encoded in the position, as for a subscription.
+    /// Like [`position`](Self::position), but with the set's identity encoded in the position, as for a subscription.
     pub(super) fn named_position(&self) -> Position {
         let at = self.position();
         match (self.history, self.replicated.history()) {
             (Some(given), _) => given.name(at),
-            // Given a position with an encoded history, release 1.1.0 would continue at the beginning of the batch.
+            // Release 1.1.0 resumes a position that encodes the set's identity at the start of its batch. So encode the identity only at
+            // the start of a batch, or if no member runs an earlier release.
             (None, Some(own))
                 if at.index == 0 || !self.replicated.0.replica.shared().service.has_earlier_release() =>
             {
@@ -164,7 +167,7 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// `None` until this member knows the identity of its set.
+    /// The hash of the set's identity. `None` until this member knows that identity.
     fn history(&self) -> Option<History> {
         self.0.replica.set_identity().map(History::of)
     }

@@ -12,13 +12,14 @@ use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Kind, TooEarly};
 use crate::replica::Refused;
 
-/// How long a write at the leader waits for the version or the time of the set. A new leader needs a round of messages for either.
+/// How long a write at the leader waits until the set's version or time is known. A new leader needs a round of messages to learn either.
 const AT_LEADER: Duration = Duration::from_secs(3);
 /// The first and the longest pause between two attempts.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 
 impl<A: Replicable> Replicated<A> {
-    /// Counts the commands of a call against the limit of the queue. Every write begins with this, and keeps the result until it ends.
+    /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds the reservation until it
+    /// ends.
     pub(super) fn share<'a>(
         &self,
         commands: impl IntoIterator<Item = &'a A::Command>,

@@ -55,7 +55,7 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     }
 
     /// The position from which this subscription can be resumed at any member. `None` if the next update is the state. Keep both numbers as
-    /// they are, because the index also names the history of the set.
+    /// they are, because the index also encodes the identity of the set.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.stream.as_ref().map(Stream::named_position)
@@ -63,9 +63,9 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Yields what `read` makes of the state, and then each later command with its answer. With the position of an earlier subscription it
-    /// resumes that subscription. Whenever this member no longer has the next command, it yields the state again. It also yields the state
-    /// if the position is from before a recovery or a restore.
+    /// Yields the result of calling `read` on the state, and then each later command with its answer. With the position of an earlier
+    /// subscription it resumes that subscription. Whenever this member no longer has the next command, it yields the state again. It also
+    /// yields the state if the position is from before a recovery or a restore.
     pub fn subscribe<State, Read: FnMut(&A) -> State>(
         &self,
         from: Option<Position>,
@@ -74,7 +74,8 @@ impl<A: Replicable> Replicated<A> {
         Subscription { member: self.clone(), read, stream: from.map(|from| self.stream(from)) }
     }
 
-    /// Whether the set has applied all decrees before this position. Only a member that has not done so itself asks the others.
+    /// Whether the set has applied all decrees before this position. If this member has not applied them, it makes a consistent read and
+    /// checks again.
     pub(super) async fn has_reached(&self, position: Position) -> Result<bool, ReadError> {
         let position = History::split(position).0;
         let is_reached = || position.decree <= self.0.replica.current_sequence_number().next();

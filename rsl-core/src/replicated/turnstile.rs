@@ -15,17 +15,17 @@ const OPEN: Duration = Duration::from_millis(50);
 /// A read blocks its thread for this long at most. That is enough for a usual batch, and costs less than a wake-up.
 const SHORT: Duration = Duration::from_millis(1);
 
-/// A woken read holds a ticket. The execution waits until all tickets are dropped, for at most `OPEN`.
+/// A guard that each woken read holds. The execution thread waits up to `OPEN` for all tickets to be dropped.
 pub(super) type Ticket = mpsc::Sender<()>;
 
 #[derive(Debug, Default)]
 pub(super) struct Turnstile(Mutex<Vec<oneshot::Sender<Ticket>>>);
 
-/// Opens the turnstile when it is dropped, also by a panic.
+/// A guard that lets the waiting reads proceed when it is dropped, even during a panic.
 pub(super) struct Closed<'a>(&'a Turnstile);
 
 impl Turnstile {
-    /// How long a read may block. If others wait already, the batch is a long one.
+    /// How long a read may block its thread. Zero if other reads are already queued, because that indicates a long batch.
     pub(super) fn patience(&self) -> Duration {
         if self.0.lock().is_empty() { SHORT } else { Duration::ZERO }
     }

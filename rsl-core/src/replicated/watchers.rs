@@ -1,4 +1,5 @@
-//! Gives the program its own copies of a member's progress. A borrowed value locks its channel, and the member must not wait for that lock.
+//! Copies a member's progress into separate `watch` channels for the program. A `borrow()` locks its channel, and the member must not wait
+//! for that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -29,7 +29,7 @@ impl Drop for Membership {
     }
 }
 
-/// The body of a task, and its place in a group.
+/// The body of a task, and the guard that keeps the task counted in its `ThreadGroup`.
 struct Counted<B, P> {
     name: &'static str,
     body: B,
@@ -66,7 +66,7 @@ impl ThreadGroup {
             name,
             priority,
             Box::new(move || {
-                // The membership is dropped last, even if the thread never runs.
+                // The closure owns this guard, so the group stops counting the thread after `body` ends, or if the thread never runs.
                 let _membership = membership;
                 if let Err(text) = catch_panic(&name_in_report, body) {
                     panicked(text);
@@ -87,13 +87,13 @@ impl ThreadGroup {
         Task::new(workers, move || counted.run())
     }
 
-    /// Counts something as a thread of the group until the result is dropped.
+    /// Adds one to the group's count of running threads, until the returned guard is dropped.
     pub(crate) fn join_in(&self) -> Membership {
         *self.0.running.lock() += 1;
         Membership(Arc::clone(&self.0))
     }
 
-    /// Like [`join`](Self::join), but gives up when `is_hopeless` says so.
+    /// Like [`join`](Self::join), but stops waiting when `is_hopeless` returns true.
     pub(crate) fn join_unless(&self, is_hopeless: impl Fn() -> bool) {
         let mut running = self.0.running.lock();
         while *running > 0 && !is_hopeless() {

@@ -34,16 +34,16 @@ pub(crate) trait Journaled: Send + Sync {
 pub(crate) struct OpenJournal {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// The number of the current file, or an earlier one.
+    /// A lower bound on the number of the current journal file.
     number: AtomicU64,
     earlier: Mutex<EarlierRuns>,
     queue: Mutex<Queue>,
-    /// Held during a commit. `None` after a failure.
+    /// The journal's files, or `None` after a failure. The lock is held during a commit.
     files: Mutex<Option<JournalFiles>>,
     has_failed: AtomicBool,
     /// The worker and the task that commit a shared journal. If `None`, the journal has only one log, whose writer commits.
     writer: Option<(Arc<Workers>, Arc<Task>)>,
-    /// The workers that sync the logs whose records are in a full journal file.
+    /// The workers that sync log files when a journal file is full, so that the journal file can be reused.
     releasers: Arc<Workers>,
 }
 
@@ -167,7 +167,7 @@ impl OpenJournal {
             }
             self.has_failed.store(true, Ordering::SeqCst);
         }
-        // A replica that ends now may start again at once, so nothing here may keep its directory locked.
+        // Drop each log as soon as it has its result. A log keeps its directory locked, and a replica that stops now may restart at once.
         wake_together(|| {
             waiting.into_iter().for_each(|(_, member)| member.committed(committed.as_ref().copied()))
         });
@@ -190,8 +190,8 @@ impl OpenJournal {
         waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
         left.into_iter().for_each(|key| files.journal.leave(key));
         files.journal.commit()?;
-        // Rotate before the write is reported as done: this may be the event loop's thread, and another thread stands in for it only during
-        // the write.
+        // Rotate the journal file before reporting the write as done. This may be the loop's thread, and the second thread can take over a
+        // blocked loop only during a write.
         if !self.is_shared() {
             self.rotate(files);
         }

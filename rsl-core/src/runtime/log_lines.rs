@@ -43,7 +43,7 @@ struct Queue<T> {
 struct Progress {
     written: Mutex<u64>,
     changed: Condvar,
-    /// Whether a caller has waited in vain and nothing was written since.
+    /// Whether a caller has timed out waiting for its line, and no line has been written since.
     hangs: AtomicBool,
 }
 
@@ -58,7 +58,8 @@ impl<T: Send + 'static> LogThread<T> {
         let theirs = Arc::clone(&progress);
         let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
             run(&lines, &theirs, write);
-            // `run` has dropped `write` by now. That drop may block too, so it counts as one more line for `join` to wait for.
+            // `run` has dropped `write` by now. That drop may block, so `join` waits for it as if it were one more line. Count that line
+            // here.
             *theirs.written.lock() += 1;
             theirs.changed.notify_all();
         })?;
@@ -117,7 +118,7 @@ fn run<T>(lines: &Receiver<(T, u64)>, progress: &Progress, mut write: impl FnMut
     loop {
         match lines.recv_timeout(IDLE) {
             Ok((line, lost)) => {
-                // A panic is printed. It loses one line, not all later ones.
+                // Catch a panic, so that only this line is lost. The panic hook has already printed it.
                 let _ = catch_unwind(AssertUnwindSafe(|| write(LogWork::Line(line, lost))));
                 *progress.written.lock() += 1;
                 progress.hangs.store(false, Ordering::Relaxed);

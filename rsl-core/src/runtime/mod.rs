@@ -65,7 +65,7 @@ pub(crate) struct Parts {
     /// The workers that stop replicas. Stopping a replica waits for its callbacks.
     pub(crate) endings: Arc<Workers>,
     journals: Mutex<Vec<Arc<OpenJournal>>>,
-    /// `None` if the system has no random numbers.
+    /// The trunks of the runtime. `None` if the operating system provides no random numbers.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) replicas: Replicas,
     /// Replicas that share a journal must have the same disk.

@@ -13,9 +13,9 @@ use crate::threads::{Threads, Workers};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
 pub enum Priority {
-    /// Most threads.
+    /// The priority of most threads.
     Normal = 0,
-    /// The thread that answers consensus questions.
+    /// The priority of the callback thread, which asks the application for consensus decisions.
     Highest = 3,
 }
 

@@ -17,8 +17,8 @@ pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
         let IpAddr::V6(address) = real_ip(node.ip) else { continue };
         node.ip = Ipv4Addr::UNSPECIFIED;
         if node.host().is_empty() {
-            // The IPv6 address becomes the host name, because nothing else would say where the member is. The mark of a
-            // non-voting member stays at the end.
+            // Store the IPv6 address as the host name, or the entry would have no address at all. Keep the suffix that marks a non-voting
+            // member.
             node.host_name = [address.to_string().as_bytes(), &node.host_name].concat().into();
         }
     }
@@ -113,7 +113,7 @@ impl Config {
 
 impl Value for MemberId {
     const FORM: &str = "the id of a member";
-    // A member may well be called `no`.
+    // Only `off` means "not set", because `no` is a plausible member id.
     const UNSET: &[&str] = &["off"];
 
     fn parse(text: &str) -> Result<Option<MemberId>, Bad> {

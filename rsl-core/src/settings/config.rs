@@ -46,7 +46,7 @@ pub enum ConfigError {
         name: String,
         /// The text.
         value: String,
-        /// The range.
+        /// The allowed range.
         allowed: String,
     },
     /// The settings for TLS do not fit together, or no certificate fits them.
@@ -57,7 +57,7 @@ pub enum ConfigError {
     NotApplied {
         /// The setting.
         setting: &'static str,
-        /// The function.
+        /// The name of the function that opens the hardware.
         function: &'static str,
     },
 }
@@ -152,7 +152,7 @@ impl Config {
         engine
     }
 
-    /// The part of the engine's parameters that drivers of earlier releases take.
+    /// The subset of the engine's parameters that earlier releases exposed as `Settings`.
     #[must_use]
     pub const fn settings(&self, node: &Node, version: ProtocolVersion) -> Settings {
         Settings::of(&self.legacy_parameters(node, version))

@@ -1,6 +1,6 @@
 //! The macro that turns the table of settings into fields, methods and a list.
 
-/// `Some` of the value, or `None` without one.
+/// Expands to `Some(value)` if a value is given, and to `None` otherwise.
 macro_rules! optional {
     () => {
         None
@@ -20,7 +20,7 @@ macro_rules! group {
     };
 }
 
-/// Generates the method of `Setup` for an option, if the table names its argument.
+/// Generates the `Setup` method for an option, if the option's row in the settings table declares an argument for that method.
 macro_rules! setter {
     ($(#[$doc:meta])* $name:ident) => {};
     ($(#[$doc:meta])* $name:ident $argument:ty) => {

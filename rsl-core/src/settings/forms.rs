@@ -81,7 +81,7 @@ impl Address {
         }
     }
 
-    /// What to look up or connect to: the address if there is one, and else the name.
+    /// The host to look up or connect to: the IP address if there is one, and otherwise the host name.
     #[must_use]
     pub fn host(&self) -> String {
         match self.host_name.as_deref().map(|name| name.trim_end_matches(NON_VOTING)) {
@@ -127,8 +127,8 @@ pub fn unquoted(text: &str) -> &str {
     })
 }
 
-/// Splits a list at commas, semicolons, spaces and line ends. Spaces next to a character of `joints` are dropped. A
-/// member id may contain spaces, so an item for which `is_whole` is false also takes the next word of its line.
+/// Splits a list at commas, semicolons, spaces and line ends. Spaces next to a character of `joints` are dropped. A member id may contain
+/// spaces, so the next word on the same line is appended to an item for which `is_whole` returns false.
 #[must_use]
 pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();

@@ -44,7 +44,7 @@ pub enum Group {
     Ported,
     /// For special hardware.
     Hardware,
-    /// Accepted only because the legacy library has them.
+    /// Settings that have no effect, and are accepted only because the legacy library has them.
     NoEffect,
     /// Settings that only `Replicated` uses. Their methods are in `replicated::Settings`.
     Replicated,
@@ -61,7 +61,8 @@ pub struct Setting {
     pub for_new_services: Option<&'static str>,
     /// The lowest and the highest value.
     pub range: Option<(&'static str, &'static str)>,
-    /// The legacy name, or an earlier one. If this name ends in `Sec`, `MB` or `GB`, its value is a number in that unit.
+    /// The setting's name in the legacy library or in an earlier release. Under a name that ends in `Sec`, `MB` or `GB`, the value is a
+    /// number in that unit.
     pub other_name: Option<&'static str>,
     /// What a value looks like.
     pub form: &'static str,

@@ -1,20 +1,18 @@
-//! The defaults of new services, and how they give way to what a program has chosen.
+//! The default settings for new services. A value that the program has chosen overrides them.
 
 use std::time::Duration;
 
 use super::table::Row;
 use super::{ALL, Config, Setting};
 
-/// The settings that hold a default for new services, one bit for each row of the table. The program has not chosen
-/// these values.
+/// One bit for each row of the settings table. A bit is set if the value is a default for new services, not the program's choice.
 #[derive(Clone, Copy, Debug, Default, Eq)]
 pub(super) struct NewDefaults(u128);
 
 const _: () = assert!(ALL.len() <= u128::BITS as usize);
 
-/// The defaults of new services that make writes and fail-overs faster, and ask nothing new of any callback. A new
-/// setting joins this list only when somebody has checked both conditions. Protocol version 7 is not in the list,
-/// because a set cannot return from it.
+/// The new-service defaults that speed up writes and fail-overs, and change no callback's contract. Check both conditions before adding a
+/// setting. Protocol version 7 is not in the list, because a set cannot downgrade from it.
 pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::new_leader_grace_period,
     Row::heartbeat_interval,
@@ -25,7 +23,7 @@ pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::zeroed_log,
 ];
 
-/// Two configurations are equal if their values are, wherever those came from.
+/// Always equal, so that comparing two configurations ignores whether their values are defaults.
 impl PartialEq for NewDefaults {
     fn eq(&self, _: &NewDefaults) -> bool {
         true
@@ -65,7 +63,7 @@ impl Config {
         self.new_defaults.0 & (1 << row) != 0
     }
 
-    /// Notes that the program has set the setting in this row of the table.
+    /// Records that the program has chosen a value for the setting in this row of the settings table.
     pub(super) const fn note_choice(&mut self, row: usize) {
         self.new_defaults.0 &= !(1 << row);
         self.keep_own_election_delay();
@@ -84,8 +82,8 @@ impl Config {
         self.new_defaults.contains(Row::fast_failover)
     }
 
-    /// The longest pause between two log entries. Without fast fail-over, log entries may be the only sign that a primary is alive. So the
-    /// default of new services is cut to a third of a short election delay.
+    /// The longest pause between two log entries. Without fast fail-over, log entries may be the only sign that a primary is alive. In that
+    /// case, the default for new services is capped at a third of the election delay.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
         let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {

@@ -25,8 +25,8 @@ pub struct Setup {
     pub(crate) given_dir: PathBuf,
     /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
-    /// The rows and the values of the environment variables for TLS. They are applied when the replica starts, because only then is it
-    /// known whether the program has TLS of its own.
+    /// The TLS environment variables, as (row in the settings table, value). They are applied when the replica starts, because only then is
+    /// it known whether the program configures TLS itself.
     pub(crate) tls_variables: Vec<(usize, OsString)>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
@@ -51,7 +51,7 @@ pub struct Setup {
     pub(crate) completions: Option<Arc<crate::runtime::service_threads::Stopwatch>>,
 }
 
-/// A disk in a setup.
+/// The disk that a `Setup` uses.
 #[derive(Clone)]
 pub(crate) struct FileSystem(pub(crate) Arc<dyn Disk>);
 
@@ -105,7 +105,7 @@ impl Setup {
         self.given_dir.clone_from(&self.config.working_dir);
         let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
         let own_journal = self.own_journal.as_mut().map(|(_, path)| path);
-        // A disk that a test has substituted may interpret paths in its own way.
+        // Leave the paths unchanged if a test has substituted its own disk, which may interpret paths differently.
         if self.disk.is_none() {
             for path in [Some(working_dir), journal.as_mut(), memory_journal.as_mut(), own_journal]
                 .into_iter()

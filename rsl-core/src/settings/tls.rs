@@ -155,7 +155,7 @@ impl Config {
         if let Some(Source(source)) = &self.tls_certificates {
             source.parse().and_then(|source| tls.set_source(source)).map_err(refused)?;
         }
-        // A subject outlives each of its certificates, so dates and revocations have to be checked.
+        // By default, validate the chain if peers are accepted by subject. A subject also matches expired and revoked certificates.
         let validate_chain = self.tls_validate_chain.unwrap_or(self.tls_subjects.is_some());
         tls.set_accepted(&crate::net::tls::Accepted {
             thumbprints: self.tls_thumbprints.as_ref().map_or(&[], |list| &list.0),

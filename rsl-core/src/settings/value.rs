@@ -48,7 +48,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// The lowest and the highest value, as the table spells them.
+/// The lowest and the highest allowed value, as written in the settings table.
 pub(super) type Range = Option<(&'static str, &'static str)>;
 
 /// Why a text is not a value.

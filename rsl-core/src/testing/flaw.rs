@@ -19,25 +19,25 @@ pub enum Flaw {
     /// A part of a store's earlier state survives a `load`.
     #[error("`load` does not replace a used state: {0}")]
     LoadKeepsOldState(String),
-    /// `load` changes the notes, which a restarting member needs to recognize an interrupted load.
+    /// `load` changes the stored `Notes`, which a restarting member needs to recognize an interrupted load.
     #[error("`load` does not leave the notes alone: {0}")]
     LoadChangesNotes(String),
     /// A snapshot writes a state that differs from the state at the time when `snapshot` was called.
     #[error("a snapshot sees later commands: {0}")]
     SnapshotSeesLaterCommands(String),
-    /// Batches wait or fail until a snapshot is written.
+    /// While a snapshot has not been saved yet, applying a batch blocks or fails.
     #[error("a snapshot blocks later batches: {0}")]
     SnapshotBlocks(String),
     /// After a load or a restart, `alarm` misses a time at which something is due.
     #[error("`alarm` is not restored: {0}")]
     AlarmLost(String),
-    /// The notes of a batch or of `sync` are not stored, or `note` returns other values.
+    /// The application does not store the `Notes` of a batch or of `sync`, or `note` returns different values.
     #[error("`note` does not return the notes that were given last: {0}")]
     NotesNotStored(String),
-    /// A crash keeps a part of a batch, or separates a state from its notes.
+    /// After a crash, the store holds only part of a batch, or its state does not match its stored `Notes`.
     #[error("a batch and its notes are not stored in one transaction: {0}")]
     NotAtomic(String),
-    /// A crash loses what preceded a `sync`.
+    /// A crash loses changes that were made before a `sync`.
     #[error("`sync` is not durable: {0}")]
     SyncNotDurable(String),
     /// This build gets a different result from a checkpoint or a log than the build that recorded it.
@@ -46,7 +46,7 @@ pub enum Flaw {
 }
 
 impl Flaw {
-    /// Puts the circumstances before the text.
+    /// Prefixes the flaw's message with `circumstances`.
     pub(super) fn at(mut self, circumstances: &str) -> Flaw {
         let (Flaw::NotDeterministic(text)
         | Flaw::LoadDiffers(text)

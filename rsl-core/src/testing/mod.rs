@@ -74,7 +74,7 @@ pub struct TestSet<A: Replicable> {
     /// For each member, the members from which it receives no messages.
     cut_off: Vec<Arc<RwLock<Vec<MemberId>>>>,
     open: Open<A>,
-    /// Reads a note from the store. `None` for a state in memory, which has no notes.
+    /// Reads one entry of the `Notes` in the store. `None` for a state in memory, which has no `Notes`.
     note: Option<ReadNote<A>>,
     start: Start<A>,
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
@@ -123,7 +123,7 @@ impl<D: DiskApplication> TestSet<OnDisk<D>> {
 }
 
 impl<A: Replicable> TestSet<A> {
-    /// For the C ABI: a set with either kind of state. `adjust` changes the settings from the first start on.
+    /// For the C ABI: starts a set whose state is in memory or on disk. `adjust` changes the settings of every start.
     #[doc(hidden)]
     pub async fn start_any(
         count: u8,
@@ -314,7 +314,8 @@ impl<A: Replicable> TestSet<A> {
             if views.windows(2).all(|pair| pair[0].1 == pair[1].1) {
                 return Ok(views.pop().expect("a member runs").1);
             }
-            // An alarm or another writer may have come between two reads.
+            // An alarm or another writer may have changed the state between the reads. So retry until the decrees stop changing, or time
+            // runs out.
             if std::mem::replace(&mut before, decrees) == before || Instant::now() > end {
                 let shown: Vec<_> =
                     views.iter().map(|(member, seen)| format!("member {member} has {seen:?}")).collect();

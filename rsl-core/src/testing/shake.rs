@@ -56,7 +56,7 @@ impl<A: Replicable> TestSet<A> {
         let mut commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
         let origin = self.origin().await?;
         contract::check(&origin, &commands, &view).map_err(|flaw| flaw.at(&format!("with seed {seed}")))?;
-        // The first round has no fault, so that a difference there has one cause only.
+        // The first round injects no fault, so that a difference in that round can come only from applying the commands.
         for round in 0..=faults {
             let member = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
             let fault = (round > 0).then(|| random.below(4));
@@ -65,7 +65,7 @@ impl<A: Replicable> TestSet<A> {
                 Some(1) => self.stop(member).await,
                 _ => {}
             }
-            // The set gets every command that was made, because the caller may keep a model of its state.
+            // Write every generated command to the set, because the caller's generator may keep a model of the set's state.
             commands.extend((0..COMMANDS).map(|_| command(random.next_u64())));
             for command in std::mem::take(&mut commands) {
                 self.write(&command).await;

@@ -58,8 +58,8 @@ mod unix {
         File::open("/dev/null").or_else(|_| File::open("/"))
     }
 
-    /// Occupies the standard streams that the process has closed. Otherwise a log file could get such a number, and whatever the process
-    /// prints would damage it.
+    /// Opens a placeholder for each standard stream that the process has closed. Otherwise a log file could get the descriptor number of
+    /// that stream, and anything that the process prints would damage the file.
     pub fn fill_standard_streams() {
         while let Some(stream) = placeholder().ok().filter(|file| file.as_raw_fd() <= 2) {
             // The descriptor is leaked on purpose, so that it stays open.

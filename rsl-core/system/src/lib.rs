@@ -1,5 +1,5 @@
-//! What the Replicated State Library takes from the operating system beside files and sockets: [`threads`], within the
-//! [`limits`] of the process. Services depend on `rsl-core`, not on this crate.
+//! Operating system support for the Replicated State Library, other than files and sockets: [`threads`] and the [`limits`] of the process.
+//! Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
@@ -8,7 +8,7 @@ pub mod descriptors;
 pub mod limits;
 pub mod threads;
 
-/// The id of the user whose process has connected to a local socket. Only Linux tells it through a safe call.
+/// The id of the user whose process has connected to a local socket. Only Linux provides this id without unsafe code.
 #[cfg(unix)]
 #[must_use]
 pub fn peer_user(stream: &std::os::unix::net::UnixStream) -> Option<u32> {

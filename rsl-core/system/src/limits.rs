@@ -1,5 +1,5 @@
-//! The system's limits for this process: open files, threads and memory. This module raises a limit where it may, keeps
-//! descriptors free for the replica's own files, and names the limit in every error that it causes.
+//! The system's limits for this process: open files, threads and memory. This module raises a limit where it may, keeps descriptors free
+//! for the replica's own files, and names the limit in every error that a limit causes.
 
 use std::fs::File;
 use std::io;
@@ -136,7 +136,7 @@ pub const fn is_scarce<T>(_socket: &T) -> bool {
     false
 }
 
-/// Adds the limit of open files to an error that this limit has caused.
+/// If the limit of open files has caused `error`, adds that limit to the error message.
 #[cfg(unix)]
 pub fn explain(error: io::Error) -> io::Error {
     let why = match error.raw_os_error() {
@@ -156,7 +156,7 @@ pub fn explain(error: io::Error) -> io::Error {
     error
 }
 
-/// Adds the limit of threads to an error of thread creation that this limit has caused.
+/// If thread creation failed because of the system's thread limit, adds that limit to the error message.
 #[cfg(unix)]
 pub fn explain_thread(error: io::Error) -> io::Error {
     if error.raw_os_error() != Some(libc::EAGAIN) {

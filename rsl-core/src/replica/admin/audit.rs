@@ -6,12 +6,12 @@ use crate::net::admin::Requester;
 use crate::types::{Escaped, Instant, LogLimit, Node};
 use crate::wire::admin::{Answer, Edit, Request};
 
-/// Keeps senders that repeat themselves from filling the log.
+/// Logs administrative requests, and suppresses repeated lines so that no sender can fill the diagnostic log.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
-    /// Limits the logged refusals for each sender's name. With a key for each request, one sender could crowd out all others.
+    /// Limits how many refusals are logged per sender. If the limit were per request, one sender could crowd out all others.
     refusals: Mutex<LogLimit<String>>,
-    /// The line of the last accepted request.
+    /// The log line of the last accepted request.
     last: Mutex<String>,
 }
 
@@ -27,7 +27,7 @@ impl Audit {
     pub(super) fn accepted(&self, sender: &Requester, request: &Request) {
         let line = line(sender, request);
         let is_repeated = std::mem::replace(&mut *self.last.lock(), line.clone()) == line;
-        // The tool asks for a checkpoint ten times a second until it exists.
+        // Do not log the repeats of a polling request. For example, the tool asks for a checkpoint ten times a second until it exists.
         if !(is_repeated
             && matches!(
                 request,

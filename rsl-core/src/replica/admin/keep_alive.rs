@@ -18,7 +18,8 @@ use crate::wire::admin::KEEP_ALIVE;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 /// How many of the last sent bytes are kept for resending, because they may be lost in network buffers.
 const TAIL: u64 = 32 << 20;
-/// How long the application waits for a receiver to reconnect. A transfer that has run for less time starts over instead.
+/// How long the sender of a state waits for the receiver to reconnect. A transfer that breaks within this time of its start is restarted
+/// instead of resumed.
 pub(crate) const RETURN: Duration = Duration::from_secs(1);
 /// How long the last bytes of a transfer are kept after all of them have been sent.
 const LINGER: Duration = Duration::from_secs(30);
@@ -33,9 +34,10 @@ struct Stream {
 }
 
 struct Tail {
-    /// `None` when the transfer was given up. That makes the next write of the application fail.
+    /// Receives the bytes that the application writes. Set to `None` when the transfer is abandoned, so that the application's next write
+    /// fails.
     coming: Option<Receiver<Bytes>>,
-    /// The last parts, each with its offset.
+    /// The most recently sent chunks of the state, each with its offset.
     parts: VecDeque<(u64, Bytes)>,
     end: u64,
 }
@@ -89,7 +91,7 @@ impl Stream {
     }
 }
 
-/// The last transfer of a state, with the name of its receiver.
+/// The latest state transfer: the receiver's name, the stream, and the timer that keeps a finished stream available.
 #[derive(Default)]
 pub(super) struct LastTransfer(Mutex<(String, Weak<Stream>, Option<Timer>)>);
 
@@ -113,7 +115,8 @@ impl LastTransfer {
             changed: Condvar::new(),
         });
         let mut last = self.0.lock();
-        // A request that is refused must not take the place of a running transfer.
+        // Record this transfer only if no other transfer is running. Otherwise a request that is refused could replace the running
+        // transfer.
         let receiver = receiver.filter(|_| last.1.strong_count() == 0 || last.2.is_some());
         receiver.into_iter().for_each(|name| *last = (name.to_owned(), Arc::downgrade(&stream), None));
         drop(last);

@@ -82,7 +82,7 @@ impl Administration {
         Some(std::path::absolute(&path).unwrap_or(path))
     }
 
-    /// Waits until the commands that have begun are answered. A command may itself have ended this run, as `TakeState` does.
+    /// Waits until the commands that have begun are answered. A command may itself have stopped the replica, as `TakeState` does.
     pub(crate) fn finish_answers(&self) {
         drop(self.answering.try_write_for(ANSWER_TIMEOUT));
     }

@@ -10,7 +10,7 @@ use crate::engine::{RequestToken, Write};
 use crate::replica::shared::{Cookie, Refused, Shared};
 
 impl Shared {
-    /// Queues a request for the primary, and wakes the loop if it waits for that.
+    /// Queues a request to be forwarded to the primary, and wakes the loop if necessary.
     pub(crate) fn forward_until(
         &self,
         payload: Bytes,
@@ -54,8 +54,8 @@ impl Replica {
         shared.forward_until(request.into(), cookie, timer::deadline(timeout))
     }
 
-    /// Whether the local state is known to contain everything that was answered before this call, without asking anybody. That needs
-    /// a primary with a [lease](crate::replica::Setup::read_lease). Otherwise use [`when_current`](Self::when_current).
+    /// Whether the local state is known, without a query to other members, to contain every write that was acknowledged before this call.
+    /// Only a primary with a [lease](crate::replica::Setup::read_lease) can know that. Otherwise use [`when_current`](Self::when_current).
     #[must_use]
     pub fn is_current(&self) -> bool {
         let shared = self.shared();

@@ -61,7 +61,7 @@ impl Replica {
         self.propose_after(self.configuration(), members, cookie, check)
     }
 
-    /// Proposes one change of the present members. Returns the number of their configuration, and the new set.
+    /// Proposes one change of the members. Returns the number of the current configuration, and the proposed member set.
     pub(crate) fn propose_edit(
         &self,
         edit: &Edit,
@@ -113,7 +113,8 @@ impl Replica {
         change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
     }
 
-    /// Asks who answers at the old addresses of the members that move. `probes` are the answers at the new addresses.
+    /// Checks which replica, if any, still answers at the old address of each moved member. `probes` holds the answers from the new
+    /// addresses.
     pub(super) fn check_old_addresses(
         change: &Change,
         shared: &Shared,
@@ -137,7 +138,7 @@ impl Replica {
     /// Tells the members with new directories that they may vote in the next configuration. Returns the members that have answered.
     fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
         let (sender, receiver) = mpsc::channel();
-        // On the loop's thread, the request is skipped, because the loop cannot answer while it waits here.
+        // Skip the request if this is a loop thread, which would wait for its own answer.
         Some(sender)
             .filter(|_| !is_loop_thread())
             .into_iter()
@@ -157,13 +158,13 @@ impl Replica {
         ask_at(node.id, learn_addresses(&node), &question, &shared.tls).is_some()
     }
 
-    /// Sends each of these members its question, all at once.
+    /// Sends each member in `asked` the query that is paired with it, in parallel, and returns the answers.
     pub(super) fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
         let until = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
         let members: Vec<MemberId> = asked.iter().map(|(node, _)| node.id).collect();
         for (node, question) in asked {
-            // The application has resolved the members that stay.
+            // For a member that stays in the set, use the address that the application has already resolved.
             let resolved = shared.resolved.lock().get(&node.id).filter(|_| change.keeps(node)).cloned();
             let (node, sender, tls) =
                 (resolved.unwrap_or_else(|| Node::clone(node)), sender.clone(), shared.tls.clone());
@@ -171,7 +172,8 @@ impl Replica {
             // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone when the thread ends.
             let own = shared.config.local_ip(&shared.node);
             let body = move || {
-                // An answer in the other address family would not show that packets arrive.
+                // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An answer over the other family
+                // would not show that consensus packets can reach the member.
                 let is_reached =
                     |server: &SocketAddrV4| !node.ip.is_unspecified() || reaches(own, real_ip(*server.ip()));
                 let answer = span

@@ -44,7 +44,7 @@ impl Replica {
         Replica { node, current: Arc::new(ArcSwap::new(shared)), last_change: Arc::default() }
     }
 
-    /// A handle that stays with the current run when the replica restarts in place.
+    /// A handle that keeps the current `Shared`, and so does not follow a restart in place.
     pub(crate) fn of_this_run(&self) -> Replica {
         Replica { current: Arc::new(ArcSwap::new(self.run())), ..self.clone() }
     }
@@ -54,7 +54,7 @@ impl Replica {
         self.shared().runtime.0.replicas.add(&self.node, &self.current);
     }
 
-    /// The state of the current run of the replica.
+    /// The replica's current shared state. A restart in place replaces it.
     pub(crate) fn shared(&self) -> Guard<Arc<Shared>> {
         self.current.load()
     }
@@ -64,7 +64,7 @@ impl Replica {
         self.current.load_full()
     }
 
-    /// Makes the handle refer to the next run after a restart in place [PROTO-169].
+    /// Points the handle to the replica's new shared state after a restart in place [PROTO-169].
     pub(crate) fn continue_as(&self, next: Arc<Shared>) {
         self.current.swap(next).reloaded().into_iter().for_each(|watcher| self.watch(watcher));
     }
@@ -89,7 +89,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Like [`replicate`](Self::replicate) for all of these requests, or for none.
+    /// Like [`replicate`](Self::replicate) for several requests. Either all of them are accepted, or none is.
     pub(crate) fn replicate_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
         let shared = self.shared();
         shared.request_queue.submit_all(requests)?;
@@ -99,12 +99,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Reads everything that was answered before this call, on any replica and without writing to the log: the callback `execute_fast_read`
-    /// gets the request when the local state is new enough. The replica asks a majority how new the state must be, and many reads share one
-    /// question. After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request` with `FastReadStale`. The
-    /// timeout needs a free reader thread, and a restart in place has none until the state is restored.
+    /// Submits a consistent read, which works on any replica and writes nothing to the log. The callback `execute_fast_read` gets the
+    /// request when the local state is new enough. The replica asks a majority how new the state must be, and many reads share one query.
+    /// After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request` with `FastReadStale`. The timeout needs a
+    /// free reader thread, and a restart in place has none until the state is restored.
     ///
-    /// While a legacy member is connected, a question may take up to 100 ms longer, because such members write the question to their log.
+    /// While a legacy member is connected, a query may take up to 100 ms longer, because such members write the query to their log.
     ///
     /// # Errors
     /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `QueueFull`, or `ShuttingDown`.
@@ -119,8 +119,9 @@ impl Replica {
         self.ask_for_read(Answer::Callback { payload, cookie }, timeout)
     }
 
-    /// Calls `done` when the local state contains everything that was answered before this call, or with `FastReadStale` after `timeout`. A
-    /// thread of the library calls `done`, so `done` must return quickly. After a restart in place the state may be older again.
+    /// Calls `done` when the local state contains every write that was acknowledged before this call, or with `FastReadStale` after
+    /// `timeout`. A thread of the library calls `done`, so `done` must return quickly. After a restart in place the state may be older
+    /// again.
     ///
     /// # Errors
     /// `QueueFull` or `ShuttingDown`. Then `done` is not called.
@@ -307,7 +308,7 @@ impl Replica {
         self.shared().request_queue.is_open()
     }
 
-    /// Whether the replica is primary, and the callbacks have told the application of the end of every earlier term.
+    /// Whether the replica is primary, and the application has been notified that all earlier terms as primary have ended.
     #[cfg(feature = "replicated")]
     pub(crate) fn is_primary_as_told(&self) -> bool {
         self.shared().is_primary_as_told()
@@ -374,7 +375,7 @@ impl Replica {
         *self.shared().set_identity.lock()
     }
 
-    /// This node.
+    /// The id and the address of this replica.
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.node
@@ -463,7 +464,7 @@ impl Replica {
             if shared.wait_for_end().is_some() {
                 return;
             }
-            // The replica was restarting in place. The next run must end as well.
+            // The replica was restarting in place, so repeat the call to stop the restarted replica.
         }
     }
 

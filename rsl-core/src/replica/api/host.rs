@@ -20,11 +20,12 @@ pub(crate) trait ReplicaHost: Host + Send + Sync {
         None
     }
 
-    /// The role of the replica or its hint of the primary has changed. This runs on the thread of the loop, and must not wait.
+    /// Called when the replica's role, or the member that it considers primary, has changed. This runs on the loop's thread, and must not
+    /// block.
     fn leader_may_differ(&self) {}
 
-    /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must not
-    /// wait. If it returns `false`, [`Notification::Abort`] is delivered later, in the usual order.
+    /// Aborts a forwarded request on the loop's thread, so that the request times out even while a checkpoint is saved or loaded. This
+    /// method must not block. If it returns `false`, [`Notification::Abort`] is delivered later, in the usual order.
     fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
         false
     }

@@ -41,7 +41,8 @@ struct Running {
 #[derive(Debug)]
 pub(crate) struct LookUps {
     threads: Arc<Threads>,
-    /// The address that the replica listens on. Peers know it by its address, so it connects to them in the same address family.
+    /// The address that the replica listens on. Peers recognize the replica by this address, so outgoing connections use the same address
+    /// family.
     own: IpAddr,
     running: BTreeMap<String, Running>,
     #[cfg(test)]
@@ -66,13 +67,13 @@ impl LookUps {
         })
     }
 
-    /// Gives a name these addresses.
+    /// For tests: makes `host` resolve to these addresses.
     #[cfg(test)]
     pub(crate) fn pretend(&mut self, host: &str, addresses: &[Ipv4Addr]) {
         self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
-    /// Runs `call`, and lends it the look-ups in `place` through the thread-local `CURRENT`.
+    /// Runs `call` with the `LookUps` from `place` moved into the thread-local `CURRENT`.
     pub(crate) fn during<T>(place: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
         struct Lent<'a>(&'a mut Option<Box<LookUps>>);
         impl Drop for Lent<'_> {

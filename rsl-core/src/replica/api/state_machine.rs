@@ -46,7 +46,7 @@ impl Execution {
     }
 }
 
-/// A function that writes the state as it was when the snapshot was taken. It runs on a thread of the library, concurrently with all
+/// A function that saves the state as it was when the snapshot was taken. It runs on a thread of the library, concurrently with all
 /// callbacks.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
@@ -92,7 +92,7 @@ pub trait StateReader: Read + Seek + fmt::Debug {
     fn block_len(&self) -> Option<u64> {
         None
     }
-    /// The bytes of the file before the state.
+    /// The number of bytes in the file before the application's state.
     fn header_len(&self) -> u64 {
         0
     }
@@ -156,7 +156,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Hands out the present state, to be written while execution continues. With `None`, the default, the replica calls
+    /// Returns a snapshot that can be saved while execution continues. With `None`, the default, the replica calls
     /// [`save_state`](Self::save_state) and executes nothing meanwhile.
     ///
     /// # Errors
@@ -249,9 +249,9 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// The built-in resolver. It keeps a known address; otherwise it takes the first address of the host name
-/// [API-94] [HARD-569]. For an IPv6 address it sets a stand-in, which only this process understands. Inside `resolve_node` it waits
-/// a quarter of a second at most, and a later call has the result. The replica tries the other addresses of the name by itself.
+/// The built-in resolver. It keeps a known address; otherwise it takes the first address of the host name [API-94] [HARD-569]. For an IPv6
+/// address it sets an IPv4 stand-in, which only this process understands. Inside `resolve_node` it waits a quarter of a second at most, and
+/// a later call has the result. The replica tries the other addresses of the name by itself.
 #[must_use]
 pub fn default_resolve(node: &mut Node) -> bool {
     if node.rsl_port == 0 {

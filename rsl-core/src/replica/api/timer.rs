@@ -30,7 +30,7 @@ pub(crate) fn deadline_after(begun: Instant, timeout: Duration) -> Instant {
 pub(crate) struct Timer((Instant, u64));
 
 impl Timer {
-    /// `action` must return quickly.
+    /// Schedules `action` for the time `at`. The action must return quickly.
     pub(crate) fn start(at: Instant, action: impl FnOnce() + Send + 'static) -> Timer {
         let mut pending = PENDING.lock();
         pending.last += 1;

@@ -36,7 +36,8 @@ impl Replica {
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         })?;
-        // This check comes last, because the advice in its error assumes that the member runs with its own directory at the new address.
+        // Check the old addresses last. The advice in that error assumes that the moved member already runs at its new address, with its
+        // own directory.
         Replica::check_old_addresses(&change, &shared, &probes)?;
         shared.mailbox.post(LoopMessage::Wish(wish));
         Ok(())

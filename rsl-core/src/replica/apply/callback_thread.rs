@@ -1,4 +1,4 @@
-//! The callback thread: asks the application consensus questions, announces its role, and ends the replica.
+//! The callback thread. It asks the application for consensus decisions, tells it of role changes, and shuts the replica down.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
@@ -24,7 +24,7 @@ pub(crate) enum CallbackTask {
         /// The member that an AcceptMessage question concerns, if it is still a member.
         from: Option<Node>,
     },
-    /// Deliver the notifications up to this number, each when execution has reached it.
+    /// Deliver the notifications up to this number. Each waits until the decrees before it are executed.
     Notify(u64),
     /// Look up the members of a new configuration.
     Resolve,
@@ -91,7 +91,7 @@ pub(crate) trait Reload: Send {
     /// Whether a replica that ended for this reason restarts in place.
     fn wants(&self, reason: &StopReason) -> bool;
 
-    /// Starts the next run after the previous one has ended completely. `load_state` runs on this thread.
+    /// Starts the replica again, after it has stopped completely. `load_state` runs on this thread.
     fn run(&self, last: &Shared, reason: &StopReason);
 }
 

@@ -9,7 +9,7 @@ use crate::replica::files::Files;
 use crate::replica::shared::Shared;
 use crate::threads::{beside_loop, catch_panic};
 
-/// After this time the execution thread gets the remaining decrees.
+/// The longest time that the loop's thread spends executing decrees. The execution thread then takes over the remaining decrees.
 const LONGEST: Duration = Duration::from_millis(1);
 
 /// Performs the steps that the `ExecutionOrder` allows on the loop's thread, and wakes the execution thread for the rest.

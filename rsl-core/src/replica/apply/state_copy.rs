@@ -1,4 +1,4 @@
-//! Opens the connections and does the waiting for a replica that copies a state on disk from another member.
+//! The connections and the waits with which a replica copies an on-disk state from another member.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddrV4;

@@ -27,8 +27,8 @@ pub(crate) struct Copier {
     cancellers: Mutex<Vec<LearnCanceller>>,
 }
 
-/// A prepared copy of a checkpoint. The replica does not end before the copy does. The loop cannot start the copy, because the
-/// application's spawner may block.
+/// A checkpoint copy that is ready to start. A stopping replica waits for the copy. The loop cannot start the copy's thread, because the
+/// application's `ThreadSpawner` may block.
 pub(crate) struct StateCopy {
     copier: Arc<Copier>,
     cookie: Cookie,

@@ -29,7 +29,7 @@ use crate::wire::{Header, Message};
 
 /// The maximum time that a status query on the learn port waits for the loop.
 const STATUS_WAIT: Duration = Duration::from_secs(5);
-/// Connections of the learn port have numbers that no packet connection has.
+/// The first number for connections on the learn port. No packet connection has such a high number.
 const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 
 /// The learn port, and the local socket for tools. Dropping this closes both.
@@ -54,7 +54,7 @@ pub(crate) enum ServerFailure {
 }
 
 impl Servers {
-    /// With a `place`, an event loop accepts the connections of the learn port.
+    /// Starts the servers. If `place` is given, that shared event loop accepts the connections of the learn port.
     pub(crate) fn start(
         setup: &Setup,
         replica: &Replica,
@@ -88,8 +88,8 @@ impl Servers {
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
             _local: local.transpose().map_err(ServerFailure::Socket)?,
-            // On failure, close the mailbox. Closing the local socket waits for its requests, which would wait for a loop that never
-            // starts.
+            // If the learn server fails to start, close the mailbox. Otherwise dropping the local socket would hang: it waits for its
+            // requests, and they wait for a loop that never starts.
             _learn: LearnServer::start_at(
                 settings,
                 Arc::<LearnFiles>::clone(&source),

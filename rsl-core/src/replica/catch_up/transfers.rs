@@ -21,8 +21,7 @@ use crate::wire::Message;
 
 /// The records are passed to the engine in portions of about this size.
 const PORTION: u64 = 1 << 20;
-/// If the disk is slower than the network, a transfer pauses when this many bytes of records are not written yet. It
-/// checks again after this interval.
+/// A transfer pauses while `MOST_UNWRITTEN` bytes of received records wait for the disk, and checks again after each `PAUSE`.
 const MOST_UNWRITTEN: u64 = 32 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
 

@@ -41,7 +41,7 @@ impl Device for FileDevice {
 /// Writes the log file without a sync, and commits a copy of the records to a journal.
 pub(crate) struct JournalDevice {
     pub(crate) journal: Arc<OpenJournal>,
-    /// Identifies this run of the replica in the journal.
+    /// Identifies the replica in the journal, until the replica stops.
     pub(crate) key: JournalKey,
 }
 

@@ -18,14 +18,13 @@ use crate::types::Instant;
 
 /// If a write or an execution on the loop's thread takes longer than this, the other thread takes over the loop.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
-/// If two of the last eight writes took longer than this, the second thread does the next write, because its wake-up
-/// then costs little in comparison. A single slow write says nothing about the next one, because every disk has
-/// occasional stalls.
+/// If two of the last eight writes took longer than this, the loop's second thread does the next write. Waking that thread is cheap
+/// compared with a slow write. One slow write is not enough, because every disk stalls occasionally.
 const SLOW: Duration = Duration::from_millis(5);
 const SLOW_WRITES: u32 = 2;
-/// After this many checks without a write, the second thread sleeps until there is one.
+/// After this many checks find no write in progress, the loop's second thread sleeps until a write begins.
 const MAX_IDLE_CHECKS: u32 = 50;
-/// A write that takes this long is reported, and reported again after each further interval.
+/// A log write that takes this long is reported as hanging. The report is repeated every `REPORT_INTERVAL`.
 const HANGS: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time that the end of a replica waits for a disk that hangs.
@@ -41,14 +40,14 @@ struct Write {
     started: Instant,
 }
 
-/// The next task of the second thread.
+/// The next task of the loop's second thread.
 #[derive(Debug)]
 pub(crate) enum Duty {
     /// Take over the loop, because the thread that ran it is blocked in a write or in the application.
     RunTurns,
     /// Call [`Log::write`].
     Write,
-    /// Nothing now. Only a task of the workers gets this answer.
+    /// There is no work now. Only a `Task` on shared workers gets this result, because it must not block.
     Nothing,
     End,
 }
@@ -63,7 +62,8 @@ struct State {
     turns_wait: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing: Option<Instant>,
-    /// Whether an execution on the loop's thread has taken too long. Until it ends, the other thread runs the loop and also writes.
+    /// Whether an execution on the loop's thread has taken too long. Until that execution ends, the second thread both runs the loop and
+    /// writes the log.
     is_alone: bool,
     /// The result of a write on the loop's thread, kept for the thread that did the write.
     result: Option<(ThreadId, Result<Written, LogWriteError>)>,
@@ -81,16 +81,17 @@ struct State {
 #[derive(Debug)]
 struct Writer {
     files: LogWriter,
-    /// What the device is making durable.
+    /// The result of appending the batches that the device is now making durable.
     appended: Option<Result<Write, LogWriteError>>,
     is_closed: bool,
     space: SpaceCheck,
 }
 
-/// The log. Unless the device has its own writer, the loop's thread writes while the disk is fast, and the second thread otherwise.
+/// The log of a running replica. The loop's thread writes it while the disk is fast, and the loop's second thread writes it otherwise. A
+/// `Device` with its own writer thread replaces both.
 pub(crate) struct Log {
     state: Mutex<State>,
-    /// Wakes the second thread.
+    /// Wakes the loop's second thread, which writes the log when the disk is slow.
     pub(crate) duty: Signal,
     /// Signals a finished write to the thread that is ending the replica.
     written: Condvar,
@@ -128,8 +129,8 @@ impl Log {
         self.device.has_writer()
     }
 
-    /// Takes a batch from the loop, which is told with [`LoopMessage::Logged`] when it is durable. If the loop `may_wait` and the disk
-    /// is fast, this returns true, and the caller must call [`write_here`](Self::write_here) at once.
+    /// Queues a batch. The loop gets [`LoopMessage::Logged`] when the batch is durable. If `may_wait` is set and the disk is fast, this
+    /// returns true, and the caller must call [`write_here`](Self::write_here) at once.
     pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_wait: bool) -> bool {
         self.shared.progress.add_unwritten(batch.bytes());
         let mut state = self.state.lock();
@@ -181,7 +182,7 @@ impl Log {
         true
     }
 
-    /// Returns false if the execution took so long that the other thread has taken over the loop.
+    /// Ends an execution on the loop's thread. Returns false if it took so long that the second thread has taken over the loop.
     pub(crate) fn end_execution(&self) -> bool {
         let mut state = self.state.lock();
         state.is_alone = false;
@@ -234,7 +235,8 @@ impl Log {
         }
     }
 
-    /// For the device: appends the waiting batches, and lets `flush` write them. [`tell`](Self::tell) must follow.
+    /// Appends the waiting batches, and calls `flush` to write them. The `Device` calls this, and must call [`tell`](Self::tell)
+    /// afterwards.
     pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
         let mut state = self.state.lock();
         if state.writing.is_none() {
@@ -285,7 +287,7 @@ impl Log {
             return;
         }
         self.shared.mailbox.post(LoopMessage::Logged(result));
-        // The other thread may have more to write, or wait for the last write.
+        // Wake the other thread, which may have more batches to write, or may be waiting for the last write.
         if !state.queue.is_empty() || state.ended {
             self.duty.notify_all();
         }
@@ -302,8 +304,8 @@ impl Log {
         write.batches.finish(&self.files, took)
     }
 
-    /// Reports a write that hangs: when it starts to hang, then once a minute, and when it has finished. Returns when
-    /// to call again. Ends the replica when the write takes longer than its limit.
+    /// Logs an error when a write starts to hang, and then once a minute. Stops the replica if the write exceeds its time limit. Returns
+    /// when to call this method again.
     pub(crate) fn report(&self) -> Option<Instant> {
         let now = self.shared.clock.now();
         let mut state = self.state.lock();
@@ -355,7 +357,8 @@ impl Log {
         if !std::mem::replace(&mut writer.is_closed, true)
             && let Err(error) = writer.files.close().and_then(|()| self.device.detach(self))
         {
-            // Every record is durable in the log or in the journal, and the replica also truncates the unused space when it restarts.
+            // A warning is enough: every record is durable in the log or in the journal, and the replica truncates the unused space when it
+            // restarts.
             tracing::warn!(%error, "cannot close the log in order: the next start completes it");
         }
     }

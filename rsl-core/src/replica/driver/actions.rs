@@ -12,7 +12,7 @@ use crate::types::Instant;
 use crate::wire::{Kind, Message};
 
 impl Driver {
-    /// Performs the waiting actions, except the write and the stop: they come last, and are left to the caller.
+    /// Performs the node's pending actions. A log write and a stop must come last, so they are returned for the caller to perform.
     pub(super) fn perform(&mut self, now: Instant) -> Turned {
         let (mut actions, mut turned) = (std::mem::take(&mut self.actions), Turned::default());
         for action in actions.drain(..) {

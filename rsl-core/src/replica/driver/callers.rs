@@ -10,7 +10,7 @@ use crate::replica::shared::{Ending, Refused};
 
 #[derive(Debug, Default)]
 pub(super) struct Callers {
-    /// Status queries from the learn port that this turn must answer.
+    /// The status queries from the learn port that this iteration of the loop must answer.
     pub(super) learn_queries: BTreeMap<ConnectionId, Sender<Bytes>>,
     /// The callers that are changing the members, and wait for the messages that allow the new members to vote.
     pub(super) introductions: Vec<Sender<Vec<(crate::types::MemberId, crate::wire::Message)>>>,

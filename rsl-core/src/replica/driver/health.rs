@@ -52,7 +52,8 @@ impl Driver {
         self.net.health().into_iter().map(peer).chain([own]).collect()
     }
 
-    /// Whether each peer of a primary has acknowledged a vote lately. In an idle set it does so in its answers to heartbeats.
+    /// Whether each peer of a primary has acknowledged a vote lately. In an idle set, the answers to heartbeats carry these
+    /// acknowledgements.
     pub(super) fn acknowledging(&self, status: &Status, now: Instant) -> Vec<(MemberId, bool)> {
         if status.role != Role::Primary {
             return Vec::new();

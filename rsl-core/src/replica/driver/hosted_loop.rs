@@ -12,7 +12,8 @@ use crate::engine::{Role, StopReason};
 use crate::runtime::Membership;
 use crate::threads::event_loop::{Client, Turn};
 
-/// The most turns that a replica with work left gets in a row. They follow at once, while its state is in the processor's cache.
+/// The maximum number of consecutive loop iterations for a busy replica. Running them back to back keeps its state in the processor's
+/// cache.
 const TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
@@ -28,7 +29,7 @@ impl HostedLoop {
         HostedLoop { threads: Some(threads), membership: Some(membership) }
     }
 
-    /// Ends the replica on another thread, because that waits for the disk.
+    /// Ends the replica on another thread, because ending it waits for the disk.
     fn end_by(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
         let (membership, endings) =

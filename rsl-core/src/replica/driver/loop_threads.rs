@@ -19,15 +19,15 @@ use crate::replica::shared::Shared;
 use crate::runtime::{Counted, Poller, Priority, ThreadGroup, pin};
 use crate::threads::event_loop::Place;
 
-/// The thread that holds the driver's lock runs the turns. It releases the lock while it writes the log or executes. If that
-/// takes too long, the other thread takes the lock, and the two exchange their roles.
+/// The two threads of a loop. The thread that holds the driver's lock runs the loop, and releases the lock while it writes the log or
+/// executes decrees. If that work takes too long, the other thread takes the lock, and the two swap roles.
 pub(crate) struct LoopThreads {
     shared: Arc<Shared>,
     machine: Arc<dyn ReplicaHost>,
     pub(crate) driver: Mutex<Driver>,
     pub(crate) log: Arc<Log>,
     servers: Mutex<Option<Servers>>,
-    /// The thread that runs the turns.
+    /// The thread that currently runs the loop.
     turning: Mutex<Option<ThreadId>>,
     /// `None` if the replica runs on threads that others use as well.
     _own_threads: Option<Counted>,
@@ -101,7 +101,7 @@ impl LoopThreads {
         self.log.end();
     }
 
-    /// The body of both threads. One of them starts by running the turns.
+    /// The body of both threads. The thread with `runs_turns` set runs the loop first.
     fn run(&self, runs_turns: bool) {
         let _span = self.shared.span.enter();
         self.shared
@@ -140,7 +140,7 @@ impl LoopThreads {
         }
     }
 
-    /// Runs turns until the replica ends. Returns `None` if the other thread has taken over.
+    /// Runs the loop until the replica ends. Returns `None` if the other thread has taken over the loop.
     fn run_turns(&self) -> Option<StopReason> {
         *self.turning.lock() = Some(thread::current().id());
         let mut driver = self.driver.lock();
@@ -166,8 +166,8 @@ impl LoopThreads {
             if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
                 continue;
             }
-            // On a primary, the execution thread applies the decrees, so that clients do not wait for the next log write. A secondary
-            // writes and acknowledges first.
+            // This thread is about to write the log. On a primary, wake the execution thread to apply the queued decrees, so that clients
+            // do not wait for the write. A secondary writes and acknowledges before it applies.
             if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
                 self.shared.execution.changed.notify_one();
             }
@@ -180,8 +180,7 @@ impl LoopThreads {
         }
     }
 
-    /// Ends the replica. Waits for the disk first, unless it hangs: then the application is notified before the last
-    /// write has finished.
+    /// Ends the replica after its last log write. If the disk hangs, the application is notified without waiting for that write.
     pub(crate) fn end(&self, reason: &StopReason) {
         let (last, callback_tasks, unloader) = {
             let mut driver = self.driver.lock();

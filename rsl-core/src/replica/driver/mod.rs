@@ -44,10 +44,11 @@ pub(crate) struct Driver {
     callers: Callers,
     /// What this replica announces about itself in its status answers on the learn port.
     announcement: Option<Announcement>,
-    /// What the node has asked for, and what the network has reported for its next turn.
+    /// The actions that the node has requested, and the network events for the node's next iteration.
     actions: Vec<Action>,
     events: Vec<NetEvent>,
-    /// Whether the thread of the loop executes decrees, and whether work is queued for execution without a thread having been woken.
+    /// `applies_here` is set if the loop's thread executes decrees. `has_unapplied` is set if decrees are queued and no thread has been
+    /// woken to execute them.
     applies_here: bool,
     has_unapplied: bool,
     paused: bool,
@@ -64,14 +65,14 @@ pub(crate) struct Parts {
     pub(crate) configuration: Configuration,
 }
 
-/// The work that a turn leaves to the thread that runs it.
+/// The work that remains for the loop's thread after one iteration.
 #[derive(Debug, Default)]
 struct Turned {
-    /// The thread makes this batch durable and then tells the node.
+    /// The log records that the loop's thread must make durable, and then report to the node.
     batch: Option<Batch>,
-    /// The next vote does not wait for the disk, so another thread writes the batch.
+    /// Whether another thread must write the batch, so that the loop can handle the next vote without waiting for the disk.
     is_urgent: bool,
-    /// The replica ends for this reason.
+    /// If set, the replica must stop for this reason.
     stop: Option<StopReason>,
 }
 
@@ -118,7 +119,7 @@ impl Driver {
         driver
     }
 
-    /// Sleeps until there is work, or until `wake_at`, and runs one turn.
+    /// Sleeps until there is work, or until `wake_at`, and then runs one iteration of the loop.
     fn step(&mut self, wake_at: Option<Instant>) -> Turned {
         match self.net.wait(self.timeout(wake_at)) {
             Ok(()) => {
@@ -147,7 +148,7 @@ impl Driver {
         Box::new(self.node.status())
     }
 
-    /// The maximum sleep of the loop, which ends at `wake_at`. `None` means until another thread wakes it.
+    /// How long the loop may sleep if it must wake by `wake_at`. `None` means that it sleeps until another thread wakes it.
     fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
         if self.is_paused() || !self.node.takes_messages() {
             return Some(PAUSED);
@@ -156,7 +157,7 @@ impl Driver {
         deadline.map(|at| self.shared.clock.until(at))
     }
 
-    /// Handles everything that has happened.
+    /// Runs one iteration of the loop, which handles all pending events.
     fn turn(&mut self) -> Turned {
         if let Some(reason) = self.shared.mailbox.take().into_iter().find_map(|message| self.read(message)) {
             return Turned::stop(reason);
@@ -177,14 +178,15 @@ impl Driver {
         {
             self.callers.introductions.drain(..).for_each(|asker| drop(asker.send(known.clone())));
         }
-        // A learn query is answered in the same turn or never, but that answer may be held back [WIRE-34].
+        // The node answers a query from the learn port in the same iteration or never. So drop the unanswered queries, unless the node is
+        // still holding messages back [WIRE-34].
         if !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }
         turned
     }
 
-    /// Gives the node an event between two turns. Returns the reason if that ends the replica.
+    /// Passes an event to the node between two iterations of the loop. Returns the reason if the event stops the replica.
     fn give(&mut self, event: NodeEvent) -> Option<StopReason> {
         let now = self.shared.clock.now();
         self.node.handle(now, event, &mut self.actions);

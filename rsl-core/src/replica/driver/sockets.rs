@@ -1,4 +1,4 @@
-//! The packet service and the clocks, as the node reads them.
+//! Gives the node access to the packet service and the clocks.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ pub(super) struct Sockets<'a> {
     pub(super) shared: &'a Shared,
     pub(super) net: &'a mut PacketService,
     pub(super) members: &'a mut Members,
-    /// What the packet service has reported since the last turn.
+    /// The events that the packet service has reported since the loop's last iteration.
     pub(super) events: &'a mut Vec<NetEvent>,
 }
 

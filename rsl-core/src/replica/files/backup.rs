@@ -1,4 +1,4 @@
-//! Backups on the file system of the operating system, with its permissions and symbolic links.
+//! Writes and restores backups on the real file system, and handles permissions and symbolic links.
 
 use std::fs;
 use std::io::{self, Read, Write};

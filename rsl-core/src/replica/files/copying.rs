@@ -12,7 +12,7 @@ use crate::types::Instant;
 /// The pause between two polls of the attempts.
 const ATTEMPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Asks a source, and reads its answer through [`Watch::reader`].
+/// A function that requests the state from a source, and reads the response through [`Watch::reader`].
 type Fetch<'a, S, T> = &'a (dyn Fn(S, &Watch) -> io::Result<T> + Sync);
 
 /// Copies a `T` from one of several sources `S`. Dropping it ends all attempts.

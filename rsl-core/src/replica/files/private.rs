@@ -11,13 +11,13 @@ use std::sync::{Arc, OnceLock};
 
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk, ToolDisk};
 
-/// The disk of the operating system, on which only the owner can open a new file. That holds from its creation on, because somebody
-/// who has opened it while it was empty could read it later.
+/// A disk that creates files which only their owner can open. A file is private from the moment of its creation, because a user who opened
+/// it while it was empty could read it later.
 #[derive(Debug)]
 pub enum PrivateDisk {
     /// For the one new file of a backup, which belongs to this process. The file is kept open, so that it is opened by name only once.
     ForBackup(OnceLock<fs::File>),
-    /// The same as [`ToolDisk::Private`].
+    /// For the files of members. It behaves like [`ToolDisk::Private`].
     ForMembers,
 }
 
@@ -114,8 +114,8 @@ pub fn make_private(directory: &Path) {
     }
 }
 
-/// Gives a new backup the owner and the permissions of the one that it replaces. It stays private if the earlier one was open to
-/// everybody, or if the permissions would then apply to another group.
+/// Gives a new backup the owner and permissions of the file that it replaces. The new backup stays private if everybody had access to the
+/// earlier file, or if the earlier file's group cannot be kept.
 #[cfg(unix)]
 pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()> {
     let has_group = fchown(file, Some(earlier.uid()), Some(earlier.gid()))

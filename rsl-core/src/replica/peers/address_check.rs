@@ -59,8 +59,8 @@ impl AddressCheck {
         }
     }
 
-    /// Reports this replica if its peers seem to look for it at another address. `lacks_inbound_peers` means that peers answer
-    /// it but none connects to it.
+    /// Logs a warning if the peers seem to use a wrong address for this replica. `lacks_inbound_peers` means that peers answer this
+    /// replica, but none connects to it.
     pub(crate) fn check_self(
         &mut self,
         now: Instant,
@@ -89,7 +89,7 @@ impl AddressCheck {
     }
 }
 
-/// Whether a peer that has the entry `known` looks for this replica at a wrong address.
+/// Whether `known`, a peer's entry for this replica, has a different address than `own`.
 fn differs(known: &Node, own: &Node) -> bool {
     let other_ip = !known.ip.is_unspecified() && !own.ip.is_unspecified() && known.ip != own.ip;
     other_ip || known.rsl_port != own.rsl_port

@@ -13,8 +13,9 @@ use crate::types::{Configuration, Instant, MemberId, Node};
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
-    /// These two flags are for a replica that is configured by host name only. It announces its address to the members that it invites, if
-    /// its connections do not show that address. It connects from that address, if it listens on all addresses.
+    /// Both flags apply to a replica that is configured by host name only. With `announces_address`, the replica tells invited members its
+    /// IP address, because its connections do not show it. With `chooses_source`, a replica that listens on all addresses connects from
+    /// that IP address.
     announces_address: bool,
     chooses_source: bool,
     own_ip: Option<Ipv4Addr>,

@@ -21,13 +21,14 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two look-ups of the name of a peer that also has an address. The peer's messages and
 /// failures both cause look-ups.
 const NAME_PAUSE: Duration = Duration::from_secs(2);
-/// The shortest time for which an address is tried. A peer that is down refuses connections at each of its addresses at once.
+/// The shortest time for which an address is tried before the next one. A minimum is needed because a peer that is down refuses connections
+/// immediately, at every address.
 const SHORTEST_USE: Duration = Duration::from_millis(500);
 
 /// What was found last for each peer: its configured entry, the application's answer, and the addresses.
 pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, (Node, Node, Found)>>>;
 
-/// The peers whose address is needed.
+/// Looks up the addresses of peers, and remembers the results.
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
     state: Mutex<State>,
@@ -40,13 +41,13 @@ pub(crate) struct Resolver {
 #[derive(Debug, Default)]
 struct State {
     wanted: BTreeMap<MemberId, Wanted>,
-    /// The times of the attempts. An entry that differs from `wanted` is out of date.
+    /// The scheduled look-ups, as (time, peer). An entry is stale if `wanted` does not have the same time for that peer.
     attempts: BTreeSet<(Instant, MemberId)>,
     /// The peers that were resolved earlier.
     found: BTreeMap<MemberId, Found>,
     /// The peers that were resolved in this configuration, as the application returned them.
     nodes: BTreeMap<MemberId, Node>,
-    /// How many calls of [`Resolver::resolve_due`] the thread waits for.
+    /// The number of calls of [`Resolver::resolve_due`] that must finish before the resolver thread continues.
     held: usize,
     /// Limits the warnings about each peer.
     said: LogLimit<MemberId>,
@@ -66,9 +67,9 @@ struct Wanted {
 /// Why a peer is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// A configuration begins. That is no reason to give up the address in use.
+    /// A new configuration has taken effect. The resolver may keep the address in use.
     Configured,
-    /// The peer had answered on a connection that has now closed. That is no reason to give up the address in use.
+    /// A connection on which the peer had answered has closed. The resolver may keep the address in use.
     Closed,
     /// The address in use does not answer.
     Unreachable,
@@ -79,7 +80,7 @@ enum Cause {
 /// The result of resolving a peer.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
-    /// The address in the peer's entry at that time.
+    /// The address that was configured for the peer when it was resolved.
     configured: Ipv4Addr,
     /// The address in use.
     ip: Ipv4Addr,
@@ -89,7 +90,7 @@ pub(crate) struct Found {
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
     named: Vec<Ipv4Addr>,
-    /// When the name was last looked up in addition to the application's answer.
+    /// When the resolver itself last looked up the host name, in addition to asking the application.
     named_at: Option<Instant>,
 }
 
@@ -112,8 +113,8 @@ impl Resolver {
         kept.iter().filter_map(is_new).collect()
     }
 
-    /// Requests the address of `node`, a configured entry that does not answer. The resolver tries at once, and then
-    /// every second until it succeeds.
+    /// Requests the address of `node`, a configured peer that does not answer. The resolver tries at once, and then every second until it
+    /// succeeds.
     pub(crate) fn want(&self, node: Node) {
         let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
         // A new address gets time to work. If it still fails, the network reports the peer again a second later.
@@ -172,7 +173,7 @@ impl Resolver {
         }
     }
 
-    /// The peer of a configured entry as the application sees it: with the address and the learn port in use [API-104].
+    /// Returns the configured entry of a peer as the application sees it, with the address and the learn port in use [API-104].
     pub(crate) fn node(&self, configured: &Node) -> Node {
         let state = self.state.lock();
         let node = state.nodes.get(&configured.id).cloned().unwrap_or_else(|| {
@@ -228,8 +229,8 @@ impl Resolver {
         let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
         let Some((mut resolved, found)) = found else { return self.warn(node, failure) };
         let mut state = self.state.lock();
-        // The request is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
-        // the peer has changed or the peer was removed.
+        // Discard the result if the peer was removed or its configured entry has changed meanwhile. Otherwise the look-up is finished, even
+        // if the address is the same as before [HARD-571].
         if state.wanted.get(&node.id).is_none_or(|wanted| wanted.node != *node) {
             return;
         }
@@ -274,7 +275,7 @@ impl Resolver {
             named: Vec::new(),
             named_at: None,
         };
-        // The application returned another address, or there is only one address to choose from.
+        // The address is final if the application has replaced the configured address, or if the peer has no host name to look up.
         if !is_by_name && resolved.ip != node.ip || node.host().is_empty() {
             let found = Found { is_decided: true, ..first() };
             return Some((resolved, found));
@@ -339,20 +340,20 @@ impl Resolver {
     }
 }
 
-/// The addresses of a name, and then the configured one if there is one, each once.
+/// The addresses in `named`, followed by the configured address if there is one, without duplicates.
 fn all_of(configured: Ipv4Addr, named: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
     let mut seen = BTreeSet::from([Ipv4Addr::UNSPECIFIED]);
     named.iter().copied().chain([configured]).filter(|ip| seen.insert(*ip)).collect()
 }
 
-/// Chooses among `all` addresses of a peer, after the replica has `used` one.
+/// Chooses the next address to use from `all` addresses of a peer. `used` is the address in use so far.
 fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
     let chosen = match cause {
         Cause::Seen(seen) if all.contains(&seen) => Some(seen),
         _ if !all.contains(&used) => all.first().copied(),
         // Try the addresses in numerical order, because a name server may list them in a different order each time.
         Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
-        // An address that neither the configuration nor the name confirms is never used.
+        // Keep the address in use. A sender's address is never adopted unless the configuration or the host name confirms it.
         Cause::Seen(_) | Cause::Configured | Cause::Closed => None,
     };
     chosen.unwrap_or(used)
@@ -360,7 +361,7 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
 
 /// Asks the application, or the built-in resolver.
 fn ask(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
-    // The application gets the port in use and may change it.
+    // Pass the effective learn port to the application, which may change it.
     let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.voting(true) };
     let usable = match machine {
         Some(machine) => machine.resolve_node(&mut resolved),

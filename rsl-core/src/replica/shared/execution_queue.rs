@@ -43,7 +43,7 @@ impl ExecutionQueue {
         true
     }
 
-    /// The execution thread has ended.
+    /// Records that the execution thread has ended.
     pub(crate) fn ended(&self) {
         self.state.order.lock().ended();
         self.due.notify_one();

@@ -20,8 +20,8 @@ impl Shared {
         self.name_of(&file)
     }
 
-    /// The name of a file for the application. As in legacy it begins with the working directory that the program has given, unless that
-    /// path now leads elsewhere, or the directory has moved [HARD-399].
+    /// The path of `file` as the application sees it. As in the legacy library, the path begins with the working directory as the program
+    /// spelled it, unless that spelling now leads elsewhere or the directory has moved [HARD-399].
     pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
         let (given, own) = (&self.given_dir, self.config.working_dir());
         let held = self.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
@@ -50,7 +50,7 @@ impl ExecutionDriver for Shared {
     }
 
     fn replaying(&self, vote: &Vote) {
-        // The peers are not known yet [API-104].
+        // The peers are not known during the replay, so only this replica can be named as primary [API-104].
         let own = Some(&self.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
         *self.current_primary.lock() = own.cloned();
     }

@@ -13,20 +13,20 @@ pub struct PeerHealth {
     pub is_primary: bool,
     /// The last known state of the outgoing connection to the member.
     pub connected: bool,
-    /// Packets submitted and not finished.
+    /// The number of packets for the member whose sending has not finished.
     pub outstanding: u32,
     /// When the third consecutive failure marked the member failed. The value stays after recovery.
     pub failed_at: Option<SystemTime>,
     /// When the last send completed or failed.
     pub last_request_sent_at: Option<SystemTime>,
-    /// When its last vote answer arrived.
+    /// When the member's last answer to a vote arrived.
     pub last_request_voted_at: Option<SystemTime>,
-    /// The highest decree it accepted.
+    /// The highest decree that the member has accepted.
     pub last_request_voted_decree: Decree,
     /// Failed sends since the last one that worked.
     pub consecutive_failures: u32,
     /// Whether the address is unknown.
     pub needs_resolve: bool,
-    /// Payload of its last vote answer.
+    /// The payload of the member's last answer to a vote.
     pub last_vote_payload: u64,
 }

@@ -1,4 +1,4 @@
-//! Distributions with buckets that double: cheap enough for every decree.
+//! Histograms whose bucket bounds double. They are cheap enough to update for every decree.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ pub(crate) struct Histogram<const LOWEST: u32, const BUCKETS: usize> {
     buckets: [u64; BUCKETS],
     /// The number of values.
     pub(crate) count: u64,
-    /// Their sum.
+    /// The sum of the values.
     pub(crate) sum: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The messages of other threads to the loop, and the way they wake it.
+//! The mailbox through which other threads send messages to the loop and wake it.
 
 use std::fmt;
 use std::io;
@@ -31,7 +31,7 @@ pub(crate) enum LoopMessage {
     Health(Sender<Vec<PeerHealth>>),
     /// A request for the loop's part of the metrics.
     Metrics(Sender<Box<LoopReading>>),
-    /// A request for what `rsl check` compares.
+    /// A request for the facts about this member that `rsl check` compares.
     Findings(Sender<Box<Findings>>),
     /// An operator's command for the service, and the channel for the result.
     Order(Order, Sender<Result<(), String>>),
@@ -46,7 +46,7 @@ pub(crate) enum LoopMessage {
     },
     /// The resolver has found an address.
     Resolved(Node),
-    /// Writing the identity file has ended.
+    /// The result of writing the identity file.
     Identity(std::io::Result<()>),
     /// The result of a check of the member directory.
     DirectoryChecked(Option<Box<crate::node::files::DirectoryCheck>>),
@@ -54,14 +54,14 @@ pub(crate) enum LoopMessage {
     Bootstrap {
         /// The members.
         members: Arc<MemberSet>,
-        /// The timeout for the first primary.
+        /// How long to wait for the first primary to be elected.
         timeout: Duration,
         /// The channel for the result. If it is dropped, the replica has ended.
         done: Sender<Result<(), Refused>>,
     },
     /// A request for the learn ports from which a state can be copied. The primary's port comes last.
     Sources(Sender<Vec<std::net::SocketAddrV4>>),
-    /// The proposed members with their status answers, and a channel that returns the members that would not participate.
+    /// Gives the node the proposed members and their status answers. The channel returns the members that would not participate.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
     /// A request for the messages that allow proposed members with new directories to vote. It is answered once the messages are known.
     Introductions(Sender<Vec<(MemberId, Message)>>),
@@ -73,11 +73,11 @@ pub(crate) enum LoopMessage {
     ),
     /// An operator requests a change of the members.
     Wish(crate::node::Wish),
-    /// A request for the target of the current change of the members.
+    /// A request for the member list that the current membership change aims at.
     Wanted(Sender<crate::wire::admin::Wanted>),
     /// Copy a checkpoint for the application [XFER-26].
     CopyState {
-        /// StateCopied returns this cookie.
+        /// The cookie that the StateCopied callback gets.
         cookie: Cookie,
         /// The channel to the caller, which starts the thread of the copy. If the channel is dropped, the replica has ended. With `None`,
         /// the callback thread starts the copy.
@@ -93,7 +93,7 @@ pub(crate) enum LoopMessage {
     Unload(Sender<Ending>),
 }
 
-/// Starts the thread of a copy.
+/// A function that starts the thread that copies a checkpoint.
 pub(crate) type StartCopy = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
 /// What is left to do when the loop has ended.
@@ -104,11 +104,11 @@ pub(crate) struct Ending {
     pub(crate) finish: Box<dyn FnOnce() + Send>,
 }
 
-/// The inbox of the loop. Any thread may post; the loop takes all messages at the start of a turn.
+/// The inbox of the loop. Any thread may post; the loop takes all messages at the start of each iteration.
 #[derive(Default)]
 pub(crate) struct Mailbox {
     notes: Mutex<Notes>,
-    /// Whether a thread has woken the loop and the loop has not run since. Other threads then save the system call.
+    /// Whether a thread has woken the loop and the loop has not run since. If so, other threads skip the system call that wakes it.
     signalled: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -130,7 +130,7 @@ impl Mailbox {
     /// Sets the function that wakes the loop.
     pub(crate) fn connect(&self, wake: impl Fn() + Send + Sync + 'static) {
         assert!(self.wake.set(Box::new(wake)).is_ok(), "a mailbox has one loop");
-        // Messages that were posted earlier could not wake the loop.
+        // Wake the loop now if messages were posted before the wake function was set.
         if self.signalled.load(Ordering::Acquire)
             && let Some(wake) = self.wake.get()
         {
@@ -165,8 +165,8 @@ impl Mailbox {
         self.post(LoopMessage::Engine(event));
     }
 
-    /// Reports the progress of execution. A report replaces an earlier one that the loop has not read yet. The loop
-    /// reads it in its next turn, and is woken only if the report is `urgent`.
+    /// Reports the progress of execution. A report replaces an earlier one that the loop has not read yet. The loop reads it in its next
+    /// iteration, and is woken only if the report is `urgent`.
     pub(crate) fn executed(&self, decree: Decree, save_state: bool, urgent: bool) {
         let report = Event::Executed { decree, save_state };
         let mut notes = self.notes.lock();

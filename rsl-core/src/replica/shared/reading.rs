@@ -40,7 +40,7 @@ pub(crate) struct Reading {
     pub(crate) life: Life,
     pub(crate) awaited_port: Option<std::net::SocketAddr>,
     pub(crate) role: Role,
-    /// The last decrees known to be chosen, and executed.
+    /// The last decree that is known to be chosen, and the last executed decree.
     pub(crate) passed: Decree,
     pub(crate) executed: Decree,
     pub(crate) set_identity: Option<SetId>,
@@ -56,7 +56,7 @@ pub(crate) struct Reading {
     pub(crate) writing_for: Duration,
     /// For how long the loop has not answered.
     pub(crate) silent_for: Duration,
-    /// How long decrees have been waiting without the application finishing any. Zero if such a delay is allowed.
+    /// How long decrees have been waiting without the application finishing any. Zero while execution has no time limit.
     pub(crate) execution_stands_for: Duration,
     /// For how long the present callback has kept all other calls of the C ABI waiting.
     pub(crate) completing_for: Duration,
@@ -72,7 +72,7 @@ pub(crate) struct LoopReading {
     pub(crate) is_pipelining: bool,
     /// Why the replica does not take part, or is far behind.
     pub(crate) unready: Option<String>,
-    /// Whether this replica has executed other requests than another member, and no majority agrees with it.
+    /// Whether the requests that this replica has executed differ from another member's, and no majority agrees with this replica.
     pub(crate) differs: bool,
     /// The status of the service, if the application is a `Replicated`.
     pub(crate) service: Option<crate::node::ServiceStatus>,
@@ -83,7 +83,7 @@ pub(crate) struct LoopReading {
     /// For how long the oldest chosen decree has waited for the end of its execution.
     pub(crate) execution_lag: Duration,
     pub(crate) health: Vec<PeerHealth>,
-    /// On a primary: whether each peer acknowledges its votes.
+    /// On a primary: whether each peer acknowledges the primary's votes.
     pub(crate) acknowledging: Vec<(MemberId, bool)>,
     pub(crate) net: NetStats,
     /// The number of connections that send their packets over a lane, which is a faster path such as RDMA.
@@ -100,7 +100,7 @@ impl Replicas {
         replicas.push(Registered { node: Arc::clone(node), current: Arc::downgrade(current) });
     }
 
-    /// The current run of each replica, sorted by address.
+    /// The node and the current shared state of each replica, sorted by address.
     fn runs(&self) -> Vec<(Arc<Node>, Arc<Shared>)> {
         let run =
             |replica: &Registered| Some((Arc::clone(&replica.node), replica.current.upgrade()?.load_full()));
@@ -129,7 +129,7 @@ impl Replicas {
         Replicas::read_runs(self.runs(), patience)
     }
 
-    /// Reads one replica.
+    /// Collects the metrics of one replica.
     #[cfg(feature = "replicated")]
     pub(crate) fn read_one(run: Arc<Shared>) -> Vec<Reading> {
         Replicas::read_runs(vec![(Arc::new(run.node.clone()), run)], READING_TIMEOUT)

@@ -23,7 +23,7 @@ const OVERHEAD: u64 = 128;
 pub(crate) enum Answer {
     /// A callback of the application.
     Callback { payload: Bytes, cookie: Cookie },
-    /// A function. It returns quickly, because any thread of the replica may call it.
+    /// A function to call with the result. It must return quickly, because any thread of the replica may call it.
     Call(Box<dyn FnOnce(Result<(), Refused>) + Send>),
 }
 
@@ -45,9 +45,9 @@ impl fmt::Debug for Answer {
 /// An accepted read.
 #[derive(Debug)]
 struct Read {
-    /// The decree whose state it needs.
+    /// The decree whose state the read needs.
     at: Decree,
-    /// Whether the decree must be executed as a whole. A fast read may run when its execution has begun.
+    /// Whether the read must wait until its decree is completely executed. A fast read may run as soon as that execution has begun.
     whole: bool,
     answer: Answer,
     deadline: Instant,
@@ -59,11 +59,11 @@ struct Queue {
     ready: VecDeque<Read>,
     /// Reads that wait for execution, by the decree that they need.
     waiting: BTreeMap<(Decree, u64), Read>,
-    /// Consistent reads that wait for the end of an execution.
+    /// Consistent reads that wait until their decree is completely executed.
     consistent: BTreeMap<(Decree, u64), Read>,
     /// Consistent reads whose decree is not known yet, by number.
     asked: BTreeMap<u64, Read>,
-    /// The reads of the three maps by deadline and number, with the decree that they need.
+    /// An index of the reads in `waiting`, `asked` and `consistent`. It maps (deadline, read number) to the decree that the read needs.
     deadlines: BTreeMap<(Instant, u64), Decree>,
     /// The size of all reads in the queue.
     bytes: u64,
@@ -74,7 +74,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// The next time at which a waiting read ends.
+    /// The earliest deadline of the waiting reads.
     fn deadline(&self) -> Option<Instant> {
         self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline)
     }
@@ -87,7 +87,7 @@ impl Queue {
         late.or_else(|| self.asked.remove(&number))
     }
 
-    /// Ends the wait of a read that was taken from its map.
+    /// Removes the deadline of a read that is no longer waiting, and returns the read.
     fn stop_waiting(&mut self, ((_, number), read): ((Decree, u64), Read)) -> Read {
         self.deadlines.remove(&(read.deadline, number));
         read
@@ -100,7 +100,7 @@ impl Queue {
     }
 }
 
-/// What a read with a payload of `len` bytes counts against the limit.
+/// The number of bytes that a read with a payload of `len` bytes counts against the queue limit.
 const fn size(len: usize) -> u64 {
     len as u64 + OVERHEAD
 }
@@ -158,7 +158,8 @@ impl FastReads {
             return Err(Refused::ShuttingDown);
         }
         let distance = at.0.saturating_sub(self.progress.executed().0);
-        // Legacy's distance is signed: it accepts a read that is 2^63 or more ahead, and aborts it at its deadline [HARD-562].
+        // The legacy library treats the distance as signed. So it accepts a read that is 2^63 or more decrees ahead, and aborts that read
+        // at its deadline [HARD-562].
         let is_ahead = distance.cast_signed() > 0;
         let is_late = distance > self.threshold || timeout.is_zero() || self.progress.is_saving();
         if (is_ahead && is_late) || self.progress.lacks_state() {
@@ -189,8 +190,8 @@ impl FastReads {
         self.push(queue, distance == 0, at, Answer::Callback { payload, cookie }, timeout)
     }
 
-    /// Like [`submit`](Self::submit) while the state is restored. The reader threads decide whether the read is stale, once they have
-    /// started.
+    /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. Once the reader threads have started, they
+    /// decide whether the read is stale.
     pub(crate) fn submit_early(
         &self,
         at: Decree,
@@ -228,7 +229,7 @@ impl FastReads {
         Ok(())
     }
 
-    /// Queues a read that needs everything that was answered before this call. Returns its number for the engine.
+    /// Queues a consistent read. Returns the token by which the engine refers to the read.
     pub(crate) fn submit_consistent(&self, answer: Answer, timeout: Duration) -> Result<ReadToken, Refused> {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -244,14 +245,14 @@ impl FastReads {
         queue.asked.insert(number, read);
         drop(queue);
         if is_first {
-            // A reader thread has to notice the deadline.
+            // Wake a reader thread, so that it sees the new read's deadline.
             self.changed.notify_one();
         }
         Ok(ReadToken(number))
     }
 
-    /// The engine has found the decree that all consistent reads up to `last` need. If the state is new enough, a read is answered here,
-    /// unless it needs a callback of the application.
+    /// Called when the engine has found the decree that all consistent reads up to `last` need. If the state has reached that decree,
+    /// answers the reads that need no application callback.
     pub(crate) fn found(&self, ReadToken(last): ReadToken, decree: Decree) {
         let mut calls = Vec::new();
         let mut queue = self.queue.lock();
@@ -272,7 +273,7 @@ impl FastReads {
             }
         }
         self.note_smallest(&queue);
-        // Wake a reader for the waiting reads too: their decree may have finished executing before they were registered.
+        // Wake a reader thread even if reads are only waiting, because their decree may have been executed before they were registered.
         let for_readers = !queue.ready.is_empty() || !queue.consistent.is_empty();
         drop(queue);
         if for_readers {
@@ -324,8 +325,8 @@ impl FastReads {
         cookies
     }
 
-    /// Runs a reader thread: `answer` gets each read, without its request if it is stale. With `serialize`, reads and execution exclude
-    /// each other [PROTO-182]. On a shared worker thread, it returns false instead of waiting.
+    /// Runs a reader thread, which passes each read to `answer`. For a stale read, the request is `None`. With `serialize`, reads never
+    /// overlap with execution [PROTO-182]. On a shared worker thread, this method returns false instead of waiting.
     pub(crate) fn run(
         &self,
         lock: &CallbackLock,
@@ -352,7 +353,7 @@ impl FastReads {
             } else {
                 (None, lock.unlocked())
             };
-            // The state at this moment decides the result [PROTO-180].
+            // The read is executed if the state has reached its decree by now, and is aborted as stale otherwise [PROTO-180].
             answer(reached.then_some(&payload), cookie);
         }
     }

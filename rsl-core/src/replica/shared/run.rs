@@ -37,7 +37,7 @@ impl Clock {
         self.at(std::time::Instant::now())
     }
 
-    /// This clock's value at a moment of the system's clock.
+    /// Converts an instant of the system's clock to this clock.
     pub(crate) fn at(&self, moment: std::time::Instant) -> Instant {
         Instant(0) + (Self::BEFORE + moment.saturating_duration_since(self.0))
     }
@@ -68,7 +68,7 @@ pub(crate) struct Shared {
     pub(crate) given_dir: std::path::PathBuf,
     /// A path that leads to the member directory even after the directory is moved.
     pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
-    /// Set if the core models the legacy library, which shows its application the whole cookie of a configuration.
+    /// Set if the consensus core is the model of the legacy library. That library shows the application the whole configuration cookie.
     pub(crate) models_legacy: std::sync::OnceLock<()>,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
@@ -77,7 +77,7 @@ pub(crate) struct Shared {
     pub(crate) span: tracing::Span,
     /// The port that the starting replica is trying to listen on.
     pub(crate) awaited_port: Mutex<Option<SocketAddr>>,
-    /// The peers as they were resolved last.
+    /// Each peer with its most recently resolved address.
     pub(crate) resolved: Mutex<BTreeMap<MemberId, Node>>,
     pub(crate) execution: ExecutionQueue,
     pub(crate) reads: FastReads,
@@ -97,15 +97,15 @@ pub(crate) struct Shared {
     pub(crate) is_promoting: AtomicBool,
     /// The node named in the newest accepted ballot [PROTO-126].
     pub(crate) current_primary: Mutex<Option<Node>>,
-    /// Whether this run began with a restart in place.
+    /// Whether this state was created for a restart in place, and not for the replica's first start.
     pub(crate) is_reload: bool,
     /// Whether a caller has asked the replica to end. This also applies while it restarts in place.
     unload_wanted: AtomicBool,
-    /// Why the last run has ended, after a restart in place.
+    /// After a restart in place: why the replica had stopped.
     pub(crate) last_stop: Option<StopReason>,
     life: Mutex<Life>,
     ended: Condvar,
-    /// The functions to call when this run has ended.
+    /// The functions to call when the replica has ended.
     watchers: Watchers,
 }
 
@@ -127,14 +127,14 @@ impl Watchers {
     }
 }
 
-/// The phase of a replica's run.
+/// The phase of a replica between one start and the next stop.
 #[derive(Clone, Debug)]
 pub(crate) enum Life {
     /// The replica is not started, or is starting.
     Starting,
     /// The loop runs.
     Running,
-    /// The replica continues in a new run [PROTO-169].
+    /// The replica has restarted in place, and continues with a new `Shared` [PROTO-169].
     Reloaded,
     /// All threads have ended.
     Ended {
@@ -158,7 +158,7 @@ impl Shared {
         Shared::with_lock(setup, CallbackLock::default())
     }
 
-    /// The state for the run after this one [PROTO-169].
+    /// Creates the shared state that the replica uses after a restart in place [PROTO-169].
     pub(crate) fn next_run(&self, setup: &Setup) -> Shared {
         let changed_delay = Arc::clone(&self.changed_delay);
         Shared { is_reload: true, changed_delay, ..Shared::with_lock(setup, self.callbacks.for_next_run()) }
@@ -169,7 +169,7 @@ impl Shared {
         self.tell_election_delay();
     }
 
-    /// Gives the engine of this run the election delay that the application has set, if any.
+    /// Gives the engine the election delay that the application has set, if any.
     pub(crate) fn tell_election_delay(&self) {
         let Some(delay) = *self.changed_delay.lock() else { return };
         self.mailbox.event(Event::Command(Command::ChangeElectionDelay(delay)));
@@ -263,9 +263,9 @@ impl Shared {
         *self.life.lock() = Life::Running;
     }
 
-    /// Marks the run as ended. All its threads have finished.
+    /// Marks the replica as ended. All its threads have finished.
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
-        // The application may have failed in the last callbacks, or in the start of this run.
+        // Correct the reason if needed: the application may have failed in its last callbacks, or while the replica was starting.
         let reason = match (reason, self.failure()) {
             (StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_), _)
                 if self.service.is_abandoned() =>
@@ -284,14 +284,14 @@ impl Shared {
         self.watchers.take().into_iter().for_each(|watcher| watcher(reason.clone()));
     }
 
-    /// Marks this run as replaced by the next one, which gets the returned watchers.
+    /// Records that the replica has restarted in place. Returns the watchers, which move to the new `Shared`.
     pub(crate) fn reloaded(&self) -> Vec<Watcher> {
         *self.life.lock() = Life::Reloaded;
         self.ended.notify_all();
         self.watchers.take()
     }
 
-    /// Calls `watcher` when this run has ended. Gives `watcher` back if the replica continues in a new run.
+    /// Calls `watcher` when the replica has ended. Returns `watcher` instead if a restart in place has replaced this `Shared`.
     pub(crate) fn watch(&self, watcher: Watcher) -> Option<Watcher> {
         let life = self.life.lock();
         match &*life {
@@ -344,7 +344,7 @@ impl Shared {
         self.service.abandon();
     }
 
-    /// Waits for the end of this run. `None` means that the replica continues in a new run.
+    /// Waits until the replica stops, and returns the reason. Returns `None` if the replica has restarted in place.
     pub(crate) fn wait_for_end(&self) -> Option<StopReason> {
         let mut life = self.life.lock();
         loop {

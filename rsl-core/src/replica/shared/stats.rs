@@ -22,13 +22,13 @@ pub struct Stats {
     pub log_writes: Span,
     /// The time from proposing a vote until a majority has accepted it.
     pub voting: Span,
-    /// Turns of the loop. This field and all that follow are not in the legacy structure.
+    /// The number of loop iterations. This field and all that follow are not in the legacy structure.
     pub turns: u64,
     /// Syncs of the log.
     pub syncs: u64,
     /// The time for writing and syncing the log.
     pub sync_time: Duration,
-    /// The time from submitting the first waiting request until a turn passes all waiting requests to the engine.
+    /// The time from submitting the first waiting request until the loop passes all waiting requests to the engine.
     pub queueing: Span,
     /// The time from choosing a decree until its execution starts.
     pub execution_wait: Span,
@@ -101,7 +101,7 @@ struct Spans {
     voting: Times,
 }
 
-/// What was counted since the last snapshot.
+/// The counts since the statistics were last taken.
 #[derive(Debug, Default)]
 struct Period {
     since: Option<(Instant, Decree)>,
@@ -111,7 +111,7 @@ struct Period {
     syncs: u64,
     sync_time: Duration,
     queueing: Span,
-    /// The turns and messages at the last snapshot.
+    /// The numbers of loop iterations and of messages when the statistics were last taken.
     turns: u64,
     messages_in: u64,
     messages_out: u64,
@@ -130,7 +130,7 @@ struct ExecutionSpans {
 }
 
 impl Counters {
-    /// Starts a period when the replica starts.
+    /// Starts the first statistics period. Called when the replica starts.
     pub(crate) fn start(&self, now: Instant, executed: Decree) {
         self.spans.lock().period.since = Some((now, executed));
     }
@@ -145,7 +145,7 @@ impl Counters {
         spans.log_writes.took(took);
         spans.period.syncs += 1;
         spans.period.sync_time += took;
-        // The time of a sync is counted only once.
+        // The votes share one sync, so its duration is counted for the first vote only.
         let mut share = took;
         for bytes in vote_bytes {
             spans.log_bytes += bytes;
@@ -159,7 +159,7 @@ impl Counters {
         spans.voting.took(took);
     }
 
-    /// Counts a turn that took requests from the queue. `took` is the waiting time of the first one.
+    /// Records that the loop has taken requests from the queue. `took` is how long the first request has waited.
     pub(crate) fn queued(&self, took: Duration) {
         let mut spans = self.spans.lock();
         spans.period.queueing.add(0, took);

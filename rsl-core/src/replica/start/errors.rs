@@ -24,7 +24,7 @@ impl Setup {
         if self.node.rsl_port == 0 {
             return Err(StartError::Members(MemberSetError::ZeroPort(self.node.id)));
         }
-        // The replica then listens on a port that the system chooses, as legacy does [HARD-507].
+        // Without a learn port, the replica listens on a port that the system chooses, as the legacy library does [HARD-507].
         if self.node.effective_learn_port() == 0 {
             tracing::warn!(
                 "RSL port 65535 has no default learn port: other members cannot learn from this one"
@@ -72,7 +72,7 @@ pub enum StartError {
     /// Up to version 3 the caller must give a member list [API-46].
     #[error("protocol version {0} needs a member list")]
     NeedsMembers(ProtocolVersion),
-    /// The directory has a history, but neither the directory nor the caller names the members [API-46].
+    /// The directory holds earlier state, but no member list, and the caller has given none [API-46].
     #[error("the directory holds decrees but no member set")]
     NoMemberSet,
     /// The data directory cannot be used: another replica uses it [DEC-26], or the disk fails.
@@ -146,7 +146,7 @@ pub enum ReplayError {
     /// The path of the directory cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The history cannot be executed.
+    /// The checkpoint and the log cannot be replayed.
     #[error(transparent)]
     Restore(#[from] RestoreError),
     /// The decree of the checkpoint is 0, or its directory is missing or is the replayed directory [STOR-69].

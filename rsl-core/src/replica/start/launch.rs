@@ -233,7 +233,7 @@ fn retention(setup: &Setup) -> Retention {
     }
 }
 
-/// Opens the directory and restores the state [XFER-44]. `shared` then contains the progress.
+/// Opens the directory, restores the state, and records the restored progress in `shared` [XFER-44].
 fn restore_state(
     launcher: &Launcher,
     shared: &Shared,

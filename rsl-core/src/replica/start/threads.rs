@@ -21,16 +21,16 @@ use crate::threads::{Signal, Task};
 
 /// Where the loop of a replica runs.
 pub(crate) enum Home {
-    /// On two threads of its own, which the runtime counts.
+    /// The loop runs on two dedicated threads. The guard tells the runtime that these threads exist.
     Own(Counted),
-    /// On an event loop.
+    /// The loop runs on an event loop that it shares with other replicas.
     Shared(Place),
 }
 
 /// Starts the threads or tasks that run callbacks.
 struct Callbacks<'a> {
     shared: &'a Arc<Shared>,
-    /// With `None`, the callbacks run as tasks on the threads that replicas share.
+    /// Creates the callback threads. If `None`, the callbacks run as tasks on the threads that replicas share.
     spawner: Option<&'a dyn ThreadSpawner>,
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn spawn(
         threads.start(&groups.native, place)
     })();
     started.map_err(|error| {
-        // The threads that were already started end, so that the caller can try again [HARD-542].
+        // End the threads that were already started, so that the caller can try again [HARD-542].
         shared.mailbox.close();
         threads.give_up();
         shared.execution.change(ExecutionOrder::stop);

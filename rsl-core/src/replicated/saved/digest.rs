@@ -23,7 +23,8 @@ const JSON_NUMBER: &str = "$serde_json::private::Number";
 pub(super) enum Form {
     #[default]
     Json,
-    /// A map has numbers as keys, in a place where `serde` may buffer the map. The keys would then come back from JSON as strings.
+    /// JSON may not restore the state: a map has numeric keys in a place where `serde` may buffer the map, which turns the keys into
+    /// strings.
     Doubtful,
     Binary,
 }
@@ -48,7 +49,7 @@ impl Survey {
 }
 
 struct Pass {
-    /// All temporary values of the pass are on the stack beyond this address.
+    /// The stack address at which hashing began. All temporary values on the stack lie beyond it.
     stack: usize,
     max_depth: u32,
     found: Cell<Survey>,
@@ -122,7 +123,7 @@ fn is_map(name: &str) -> bool {
     strip_any(unwrapped(name), &*MAPS).is_some()
 }
 
-/// What JSON makes of a value.
+/// The kind of JSON value that a value is written as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Null,
@@ -134,8 +135,8 @@ enum Kind {
 
 #[derive(Clone, Copy, Debug)]
 struct Hashed {
-    /// 0 for a value that is zero, empty or `None`, and for a struct of such values. Such a field does not count, so a later build may add
-    /// it.
+    /// The hash. It is 0 for a value that is zero, empty or `None`, and for a struct of such values. The digest ignores a field whose hash
+    /// is 0, so a later build may add such a field.
     hash: u64,
     kind: Kind,
 }
@@ -210,7 +211,7 @@ struct Hasher<'a> {
     depth: u32,
     /// The name of the nearest enclosing field.
     field: &'static str,
-    /// The type of the value, as its owner declares it.
+    /// The name of the value's type, as declared in the enclosing type.
     type_name: &'static str,
     /// Whether the value is stored in the state itself. Otherwise it may be a temporary that a `Serialize` implementation has made.
     is_stored: bool,
@@ -222,13 +223,15 @@ struct Hasher<'a> {
 
 impl<'a> Hasher<'a> {
     fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
-        // A field cannot be a slice. So a slice comes from a `Serialize` implementation, which may have collected it on the heap.
+        // A slice counts as a temporary value. It cannot be a field, so a `Serialize` implementation has supplied it, and may have built it
+        // on the heap.
         let is_stored =
             self.is_stored && size_of::<&T>() == size_of::<usize>() && !self.pass.is_temporary(value);
         Hasher { is_stored, ..self }.lent(value)
     }
 
-    /// Hashes an item of a collection, which comes as a temporary reference.
+    /// Hashes a value without checking whether it is a temporary, because a collection passes even its stored items as temporary
+    /// references.
     #[inline]
     fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
@@ -280,7 +283,7 @@ struct Parts<'a> {
     inner: Hasher<'a>,
     variant: Option<&'static str>,
     has_order: bool,
-    /// `list` hashes the parts if their order counts, and `sum` hashes them otherwise.
+    /// The hash of the parts is kept in `list` if their order matters, and in `sum` otherwise.
     list: List,
     sum: u64,
     /// The hash of the map key whose value comes next, and whether that key is the name of a field.
@@ -309,7 +312,7 @@ impl Parts<'_> {
     }
 
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-        // No field can have the type `str`, so such a value is the tag of an enum.
+        // No real field can have the type `str`, so a `str` value must be the tag that `serde` adds for an enum.
         self.inner.is_buffered |= type_name::<T>() == "str";
         let value =
             Hasher { field: name, ..self.inner }.nested(value).map_err(|error| error.in_field(name))?;
@@ -504,7 +507,7 @@ parts!(SerializeSeq {
 });
 parts!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        // A struct with `#[serde(flatten)]` comes as a map.
+        // `serde` passes a struct with `#[serde(flatten)]` as a map, so a `str` key is a field name.
         let (key, is_field) = (self.item(key)?, type_name::<T>() == "str");
         match key.kind {
             Kind::Null | Kind::Compound => self.inner.pass.needs(Form::Binary),

@@ -24,15 +24,15 @@ pub const SCHEME: u32 = 2;
 
 /// The first bytes of a state that is saved as CBOR. The nesting depth of the state follows them.
 const MAGIC: &[u8; 8] = b"RSLCBOR1";
-/// The maximum nesting depth of a saved state. The state's own `drop` has to get by with an ordinary stack, so more would not be safe.
+/// The maximum nesting depth of a saved state. A deeper state could overflow an ordinary stack when it is dropped.
 const MAX_DEPTH: u32 = 4096;
-/// The deepest value that `serde_json` reads. An ordinary stack is enough for it.
+/// The greatest nesting depth that `serde_json` reads. An ordinary stack is enough for this depth.
 const JSON_DEPTH: u32 = 127;
 const STACK_PER_LEVEL: usize = 32 << 10;
-/// A larger initial state is not checked at the start, because it would be in memory three times.
+/// The size limit for checking the initial state at startup. The check holds three copies of the state in memory.
 const MAX_CHECKED: usize = 1 << 20;
 
-/// The calls of `serde_json` for one type.
+/// The `serde_json` functions that read and write one type.
 #[derive(Debug)]
 pub struct Json<T> {
     /// Writes a value.
@@ -46,7 +46,7 @@ pub struct Json<T> {
 #[derive(Debug)]
 struct Error {
     why: String,
-    /// The outermost fields that lead to the cause.
+    /// The outermost field names on the path to the value that caused the error.
     fields: Vec<&'static str>,
 }
 
@@ -87,7 +87,7 @@ impl From<io::Error> for Error {
     }
 }
 
-/// Runs a recursion of this depth on a thread whose stack is large enough.
+/// Runs `body` on a thread whose stack is large enough for `depth` levels of recursion.
 fn with_stack<R: Send>(depth: u32, body: impl FnOnce() -> Result<R, Error> + Send) -> io::Result<R> {
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("rsl deep state".to_owned());
@@ -132,7 +132,7 @@ pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>
     if depth <= JSON_DEPTH {
         write::write(state, &mut into).map_err(io::Error::other)?;
     } else {
-        // The writer cannot move to another thread.
+        // A deep state is serialized on a thread with a larger stack. `into` cannot move to that thread, so buffer the bytes.
         let mut bytes = Vec::new();
         with_stack(depth, || write::write(state, &mut bytes))?;
         into.write_all(&bytes)?;
@@ -190,7 +190,7 @@ pub fn load<T: Serialize + DeserializeOwned + Send>(
     with_stack(depth, || read::read(&bytes[..], depth, state))
 }
 
-/// Why no checkpoint of this type can ever be loaded, as far as its initial state shows that.
+/// Tests with the initial state whether checkpoints of this type can be loaded at all. Returns the reason if they cannot.
 pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
     let (mut bytes, mut cure) = (vec![0; MAX_CHECKED], "repair its `Serialize`");
     let mut check = || {

@@ -9,7 +9,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, Visitor};
 use super::write::SOME;
 use super::{Error, read_into};
 
-/// The common prefix of the names of the types that `serde_json` writes as a struct, and asks for as a newtype.
+/// The name prefix of the private types that `serde_json` serializes as a struct but deserializes as a newtype.
 const OF_SERDE_JSON: &str = "$serde_json::private::";
 
 /// Reads CBOR into `state`. `depth` is the nesting depth of the saved state.
@@ -27,7 +27,7 @@ struct Reader<R> {
     from: R,
     /// A header that was read ahead.
     next: Option<Header>,
-    /// The content of the last text.
+    /// The bytes of the string that was read last.
     bytes: Vec<u8>,
     levels_left: u32,
 }

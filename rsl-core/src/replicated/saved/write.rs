@@ -24,7 +24,7 @@ pub(super) fn write_without_items(state: &impl Serialize, into: impl Write) -> R
 
 struct Writer<W: Write> {
     encoder: Encoder<W>,
-    /// The number of options that directly enclose the next value.
+    /// The number of `Some` wrappers directly around the next value.
     somes: usize,
     has_items: bool,
 }

@@ -1,4 +1,5 @@
-//! Checks that a reopened store has the state of the position that its notes record, including everything that was synced.
+//! Checks that a reopened store has the state that its `Notes` (the library's record of progress) describe, including everything that was
+//! synced.
 
 use std::fmt::Debug;
 use std::io::{self, Read};
@@ -40,7 +41,7 @@ impl Read for CopyingReader<'_> {
     }
 }
 
-/// Reads all notes that the test can have written to the store.
+/// Reads from the store all `Notes` (the library's own records) that the test may have written.
 fn notes(application: &mut impl Replicable) -> io::Result<Vec<Option<Vec<u8>>>> {
     let store = application.as_store().expect("the state is on disk");
     (0..).take(COMMANDS).map(|key| store.note(key)).collect()
@@ -81,7 +82,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             subject.sync()?;
             self.restart(subject.kill(), Flaw::SyncNotDurable)
         })?;
-        // Only after a load does `sync` have notes to store without a batch before it.
+        // Also test the `sync` that follows a load. It is the only `sync` that must store `Notes` without a preceding batch.
         let (bytes, subject) = (self.subject_at(STRIDE)?.save()?, self.origin.empty()?);
         self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
         self.restart(subject.kill(), Flaw::SyncNotDurable)
@@ -89,7 +90,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             .map_err(|flaw| flaw.at("after a load, its `sync` and a crash"))
     }
 
-    /// Checks that a load leaves the notes unchanged, and that a second load succeeds after a crash during the first.
+    /// Checks that a load leaves the stored `Notes` unchanged, and that a second load succeeds after a crash during the first.
     pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
         let (subject, at) = (self.subject_at(STRIDE)?, STRIDE);
         let (whole, mut state) = (subject.save()?, Vec::new());
@@ -99,7 +100,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         subject.sync()?;
         let mut home = subject.close();
 
-        // The core would write notes after the load, so the application loads without a core.
+        // Call the application's `load` directly, because `Core` would overwrite the stored `Notes` after the load.
         let mut from =
             CopyingReader { rest: &state, reads: 0, directory: home.path(), copies: Series::default() };
         let [before, after] = call(|| {
@@ -136,8 +137,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Checks that batches stay atomic when a member stops without a `sync`, or by a panic inside `Batch::run` when it cannot decode a
-    /// command. Many stores write their pending changes when they are dropped.
+    /// Checks that batches stay atomic when a member stops without a `sync`, and when `Batch::run` panics on a command that it cannot
+    /// decode. The risk is that many stores write their pending changes when they are dropped.
     pub(super) fn check_unfinished_batches(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotAtomic, "a stop without `sync`", |subject, at| {
             subject.sync()?;

@@ -43,9 +43,9 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         state.or_else(answer).or_else(digest).map_or(Ok(()), |flaw| Err(flaw.at(when)))
     }
 
-    /// Records the run with all times shifted, so that the machine's clock passes the first alarm between this run and a later one. An
-    /// application that compares its deadlines with that clock then gives different results. `None` without an alarm, or if the time would
-    /// go back.
+    /// Records the batches again with shifted timestamps, so that the first alarm falls just after this recording by the machine's clock.
+    /// An application that reads that clock then gives different results in a later repetition. Returns `None` if there is no alarm, or if
+    /// the shift would move the time backwards.
     pub(super) fn just_before_alarm(&self) -> Result<Option<Self>, Flaw> {
         let Some(alarm) = self.steps.iter().find_map(Step::pending_alarm) else { return Ok(None) };
         let mut lead = 2 * self.took;
@@ -61,7 +61,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
                 moved.later = second.system() + Duration::from_secs(1);
                 return Ok(Some(moved));
             }
-            // A busy machine has delayed the run beyond the alarm.
+            // The machine was busy, so the recording ended after the alarm time. Try again with a later alarm.
             lead += 2 * moved.took;
         }
     }

@@ -14,8 +14,8 @@ const MOST_COPIES: usize = 12;
 pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Files {
-    /// `None` if the files cannot be copied. Another thread may be writing, so the copy counts as consistent only if two readings are
-    /// equal.
+    /// Copies the files of `directory` into memory, or returns `None` if that fails. Another thread may be writing, so the copy counts as
+    /// consistent only if two reads of the files give the same bytes.
     pub(super) fn copy(directory: &Path) -> Option<Files> {
         let first = Files::read(directory).ok()?;
         (Files::read(directory).ok()? == first).then_some(first)
@@ -39,7 +39,7 @@ impl Files {
         Ok(Files(files))
     }
 
-    /// Puts the files back in their closed store. They keep their paths, because a store may have recorded the paths.
+    /// Writes the copied files back into the store, which must be closed. The paths stay the same, because a store may have recorded them.
     pub(super) fn restore(&self) {
         let (directory, _) = self.0.first_key_value().expect("the directory precedes its files");
         fs::remove_dir_all(directory).expect("the files of a closed store can be removed");

@@ -55,7 +55,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     }
 
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
-        // A busy machine may delay some batches for this long, but not after every snapshot.
+        // A busy machine may exceed `patience` now and then. So snapshots count as blocking only if the batches time out after every
+        // snapshot.
         let (patience, mut always_blocks) = (Duration::from_secs(1) + 2 * self.took, true);
         self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
             let Some(snapshot) = subject.snapshot()? else {
@@ -83,7 +84,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Like [`disturbed`](Self::disturbed), for a `restore` that keeps the position. It also checks the alarm.
+    /// Like [`disturbed`](Self::disturbed), where `restore` must lose no applied batch. Also checks that the application's alarm survives.
     pub(super) fn restored(
         &self,
         flaw: fn(String) -> Flaw,
@@ -107,9 +108,9 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Checks that nothing was due at the alarm `lost`. An alarm may be early, as for a lease that was renewed, so a later alarm after a
-    /// restore is not a flaw by itself. It is a flaw if time alone changes the state at `lost`, but not during an equally long period
-    /// before.
+    /// Checks that nothing was due at `lost`, an alarm time that the application no longer reports after a restore. Losing an alarm can be
+    /// harmless, as when a lease was renewed. It is a flaw only if the passing of time changes the state at `lost`, but not during an
+    /// equally long period before.
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
         let (step, restored) = (&self.steps[at - 1], subject.core.alarm());
         let view_at = |batch, time| {
@@ -117,7 +118,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             call(|| subject.core.execute(&vote, || ()))?;
             caught(|| subject.core.read(self.view))
         };
-        // The application may round, or wait until a deadline has passed.
+        // Allow a margin, because the application may round times, or act only after a deadline has passed.
         let margin = (lost.0 - step.time.0 - 1).min(2 * SECOND);
         let soon_after = (lost.0 + margin).min(restored.map_or(u64::MAX, |restored| restored.0 - 1));
         if view_at(at + 1, lost.0 - 1)? != step.view || view_at(at + 2, soon_after)? == step.view {

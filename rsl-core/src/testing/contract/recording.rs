@@ -20,7 +20,7 @@ const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8,
 pub(in crate::testing) const COMMANDS: usize = 72;
 /// The number of batches between two disturbances.
 pub(super) const STRIDE: usize = 5;
-/// One second in microseconds, like the times of the log.
+/// One second in microseconds, the unit of the log's timestamps.
 pub(super) const SECOND: u64 = 1_000_000;
 /// An alarm more than a month ahead may stand for "never", so no batch advances the time to such an alarm.
 const FARTHEST: u64 = 31 * 86_400 * SECOND;
@@ -38,7 +38,7 @@ pub(super) struct Step<V> {
 }
 
 impl<V> Step<V> {
-    /// The alarm, if a later batch can reach it.
+    /// The application's alarm time after this batch, if a later batch can advance the time that far.
     pub(super) fn pending_alarm(&self) -> Option<Time> {
         self.alarm.filter(|alarm| *alarm > self.time && alarm.0 - self.time.0 <= FARTHEST)
     }
@@ -55,7 +55,7 @@ pub(super) struct Recording<'a, A, V> {
     pub(super) later: SystemTime,
 }
 
-/// Builds the log entry for a batch. Every second command has a client of its own, so that a store gets more than one note.
+/// Builds the log entry for a batch. Every second command gets a new client id, so that the store must keep several entries of `Notes`.
 pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> Vote {
     let request = |(index, command): (u64, &Vec<u8>)| {
         let id = RequestId { client: (u64::MAX / 3) ^ (decree.0 << 8 | index), number: u64::MAX };
@@ -90,8 +90,8 @@ pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Opt
 }
 
 impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
-    /// Makes the first recording. The time of the log starts at the machine's time. The time steps grow from a millisecond to half a
-    /// minute, and an empty batch comes at the alarm, so that things expire whatever their lifetime is.
+    /// Makes the first recording. Its timestamps start at the machine's time, and the gaps between them grow from a millisecond to half a
+    /// minute. An empty batch is applied at the application's alarm time, so that items expire whatever their lifetime is.
     pub(super) fn first(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
@@ -113,7 +113,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         })
     }
 
-    /// `next_time` gets the steps so far, and whether the next batch is empty.
+    /// Applies the batches and records the results. `next_time` chooses each batch's time, given the steps recorded so far and whether the
+    /// batch is empty.
     fn record(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
@@ -161,7 +162,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         }
     }
 
-    /// Applies the batches between two positions, and compares each result.
+    /// Applies the recorded batches `from..to` to `subject`, and compares each result with the recording.
     pub(super) fn follow(&self, subject: &Subject<A>, from: usize, to: usize) -> Result<(), String> {
         for (batch, Step { vote, answers, view, digest, .. }) in (from + 1..).zip(&self.steps[from..to]) {
             let answered = call(|| subject.core.execute(vote, || ()))
@@ -186,8 +187,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(subject)
     }
 
-    /// Repeats the run, and calls `disturb` with the subject and its position before every few batches. The run continues with the subject
-    /// that `disturb` returns, from the position that this subject reports. A difference counts as `flaw`, and `event` names its cause.
+    /// Applies the recorded batches again. Every few batches, `disturb` gets the application under test and the number of batches so far,
+    /// and returns the application to continue with. Any difference from the recording is reported as `flaw`, with `event` as its cause.
     pub(super) fn disturbed(
         &self,
         flaw: fn(String) -> Flaw,
@@ -203,8 +204,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(())
     }
 
-    /// Checks that `subject` reports a position of at least `earliest`, and has the recorded state for that position. Then applies the
-    /// batches up to `to`.
+    /// Checks that `subject` has applied at least `earliest` batches, and that its state matches the recording at that point. Then applies
+    /// the batches up to `to`.
     pub(super) fn resume(&self, subject: &Subject<A>, earliest: usize, to: usize) -> Result<(), String> {
         let Some(at) = self.position(subject).filter(|at| *at >= earliest) else {
             let (found, expected) = (subject.core.decree(), self.origin.decree(earliest));

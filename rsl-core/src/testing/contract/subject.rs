@@ -21,7 +21,7 @@ pub(super) fn call<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> Resu
     joined.expect("the panic is caught")?.map_err(|error| error.to_string())
 }
 
-/// Returns the message of a panic as an error.
+/// Runs `body`. If it panics, returns the panic message as an error.
 pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
     let mut result = None;
     catch_panic("of the application", || result = Some(body()))?;
@@ -44,7 +44,7 @@ impl Home {
 /// Makes copies of the application.
 pub(in crate::testing) struct Origin<A> {
     pub(in crate::testing) open: Open<A>,
-    /// Reads a note from the store. `None` for a state in memory, which has no notes.
+    /// Reads one entry of the `Notes` in the store. `None` for a state in memory, which has no `Notes`.
     pub(in crate::testing) note: Option<ReadNote<A>>,
     /// The directory for the stores.
     pub(in crate::testing) parent: PathBuf,
@@ -73,7 +73,7 @@ impl<A: Replicable> Subject<A> {
     /// Drops the application, and leaves its files.
     pub(super) fn close(self) -> Home {
         let Subject { core, home } = self;
-        // A panic in `drop` is no worse than a crash.
+        // Ignore a panic in the application's `drop`: it harms the store no more than a crash would.
         let _ = caught(|| drop(core));
         home
     }
@@ -90,18 +90,18 @@ impl<A: Replicable> Origin<A> {
         self.saved.as_ref().map(|saved| saved.time).unwrap_or_default()
     }
 
-    /// The application alone, without a core.
+    /// Opens the application in `home`, without a `Core` around it.
     pub(super) fn application(&self, home: &Home) -> A {
         (self.open)(&home.store())
     }
 
-    /// Opens a store, and loads nothing yet.
+    /// Opens the store in `home`, without loading its state.
     pub(super) fn open(&self, home: Home) -> Result<Subject<A>, String> {
         let (open, store) = (Arc::clone(&self.open), home.store());
         Ok(Subject { core: call(|| Ok(Standalone::new(move || open(&store))))?, home })
     }
 
-    /// Continues with what a store has, like a member that starts.
+    /// Opens the store in `home` and resumes from the state in it, as a restarting member does.
     pub(super) fn restart(&self, home: Home) -> Result<Subject<A>, String> {
         let subject = self.open(home)?;
         call(|| subject.core.load(None))?;

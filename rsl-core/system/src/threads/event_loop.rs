@@ -20,9 +20,8 @@ const WAKER: Token = Token(0);
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
 /// The number of events that are taken from the system at once.
 const EVENTS: usize = 1024;
-/// The rounding of [`Turn::About`]: a turn that is further away than the first value of a pair waits until a multiple
-/// of the second value. Clients with little work, such as a heartbeat, then do that work together. Otherwise each
-/// client would cost a wake-up and a sync.
+/// How [`Turn::About`] rounds, as (threshold, step) pairs: a wake-up further away than the threshold is delayed to a multiple of the step.
+/// Clients with little work, such as a heartbeat, thus run together. Otherwise each client would cost a wake-up and a sync.
 const ROUNDED: [(Duration, Duration); 2] = [
     (Duration::from_secs(1), Duration::from_millis(100)),
     (Duration::from_millis(100), Duration::from_millis(20)),
@@ -33,29 +32,29 @@ const MAX_LOOPS: usize = 4;
 
 /// Something that runs on an event loop. No method may block, because other clients wait meanwhile.
 pub trait Client: Send {
-    /// Notes that a socket is ready. A turn follows.
+    /// Records that a socket is ready. The loop calls `turn` afterwards.
     fn ready(&mut self, event: &Event);
 
-    /// Notes a call of [`Place::notify`]. A turn follows.
+    /// Records an event from [`Place::notify`]. The loop calls `turn` afterwards.
     fn notified(&mut self, token: Token) {
         let _ = token;
     }
 
-    /// Handles everything that has happened.
+    /// Gives the client a turn, in which it handles all its pending events.
     fn turn(&mut self) -> Turn;
 
-    /// Handles a panic of this client. It gets no further call.
+    /// Called after this client has panicked. No other call follows.
     fn panicked(&mut self, text: String);
 }
 
-/// What a client wants next.
+/// When a client wants its `turn` method to be called next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// Another turn after this time, or earlier if a socket is ready or the client is woken.
+    /// Call `turn` again after this time, or earlier if a socket is ready or the client is woken.
     Within(Option<Duration>),
-    /// Like `Within`, but a turn that is far away may come a little later, together with the turns of other clients.
+    /// Like `Within`, but a long wait may be rounded up, so that several clients run together.
     About(Option<Duration>),
-    /// No further turn. The client is dropped.
+    /// The client has finished, and is dropped.
     End,
 }
 
@@ -109,7 +108,7 @@ impl EventLoops {
 struct EventLoop {
     threads: Arc<Threads>,
     inbox: Mutex<Inbox>,
-    /// Whether the thread will look into the inbox before it sleeps. Others then save the system call that wakes it.
+    /// Whether the loop's thread will check the inbox before it sleeps. If so, other threads skip the system call that wakes it.
     signalled: AtomicBool,
     waker: mio::Waker,
     registry: Registry,
@@ -117,7 +116,7 @@ struct EventLoop {
     next: AtomicUsize,
     /// Whether the thread should end if it has no client.
     dismissed: AtomicBool,
-    /// The `Poll` for the loop's next thread, while no thread runs.
+    /// Holds the loop's `Poll` while the loop has no thread. The next thread takes it from here.
     unattended: Mutex<Option<Poll>>,
 }
 
@@ -128,7 +127,7 @@ struct Inbox {
     notified: Vec<(usize, Token)>,
 }
 
-/// The place of a client on an event loop.
+/// A client's registration with an event loop.
 #[derive(Clone)]
 pub struct Place {
     event_loop: Arc<EventLoop>,
@@ -142,7 +141,7 @@ impl std::fmt::Debug for Place {
 }
 
 impl Place {
-    /// Another place on the same loop.
+    /// Reserves a place for another client on the same event loop.
     pub fn beside(&self) -> Place {
         Place::on(&self.event_loop)
     }
@@ -163,13 +162,13 @@ impl Place {
         self.number << CLIENT_BITS
     }
 
-    /// Gives the client its first turn. Call it once.
+    /// Adds the client to the loop, which then calls its `turn` method. Call this only once.
     pub fn start(&self, client: Box<dyn Client>) {
         self.event_loop.inbox.lock().new.push((self.number, client));
         wake(&self.event_loop);
     }
 
-    /// Gives the client a turn.
+    /// Makes the loop call the client's `turn` method.
     pub fn wake(&self) {
         self.event_loop.inbox.lock().woken.push(self.number);
         wake(&self.event_loop);
@@ -188,17 +187,17 @@ impl Inbox {
     }
 }
 
-/// A client with its next turn.
+/// A client, and the time at which it must run next.
 struct Hosted {
     client: Box<dyn Client>,
     wakes_at: Option<Instant>,
-    /// The client's entry in the timers, at `wakes_at` or earlier. The entry is not moved when the turn is postponed,
-    /// because a busy client postpones its turn thousands of times before the timer expires.
+    /// The time of the client's entry in `timers`, which is `wakes_at` or earlier. The entry stays when `wakes_at` is postponed, because a
+    /// busy client postpones it thousands of times before the timer expires.
     timer: Option<Instant>,
 }
 
 impl Hosted {
-    /// Makes sure that a timer ends in time for the next turn.
+    /// Ensures that `timers` has an entry for this client at or before `wakes_at`.
     fn set_timer(&mut self, number: usize, timers: &mut BTreeSet<(Instant, usize)>) {
         let Some(at) = self.wakes_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) else { return };
         if let Some(later) = self.timer.replace(at) {
@@ -212,9 +211,9 @@ impl Hosted {
 #[derive(Default)]
 struct Clients {
     all: BTreeMap<usize, Hosted>,
-    /// The times of the next turns.
+    /// When clients must run next, as (time, client number).
     timers: BTreeSet<(Instant, usize)>,
-    /// The clients that get a turn now. A client may be listed more than once.
+    /// The clients whose `turn` method is due now. A client may be listed more than once.
     due: Vec<usize>,
     started: Option<Instant>,
 }
@@ -261,7 +260,7 @@ impl EventLoop {
             if clients.all.is_empty()
                 && (self.dismissed.swap(false, Ordering::SeqCst) || self.threads.is_closed())
             {
-                // This lock ensures that a thread which adds to the inbox from now on sees that the loop has no thread, and starts a new
+                // Check the inbox under this lock. Whoever adds to the inbox later then sees that the loop has no thread, and starts a new
                 // one.
                 let mut unattended = self.unattended.lock();
                 if self.inbox.lock().is_empty() {
@@ -319,7 +318,7 @@ impl Sleeper for EventLoop {
 }
 
 impl Clients {
-    /// The longest time until the next turn of a client.
+    /// How long the loop may sleep until a client is due.
     fn timeout(&self) -> Option<Duration> {
         if !self.due.is_empty() {
             return Some(Duration::ZERO);
@@ -327,7 +326,7 @@ impl Clients {
         self.timers.first().map(|(at, _)| at.saturating_duration_since(Instant::now()))
     }
 
-    /// Gives a turn to every client that is due. Returns how many have ended.
+    /// Calls `turn` on every client that is due. Returns how many clients have ended.
     fn run(&mut self) -> usize {
         let mut now = Instant::now();
         let started = *self.started.get_or_insert(now);
@@ -348,7 +347,7 @@ impl Clients {
         due.sort_unstable();
         due.dedup();
         for number in due {
-            // A client that has ended may have been woken once more.
+            // A client may have been woken after it ended. Skip such a client.
             let Some(hosted) = self.all.get_mut(&number) else { continue };
             let mut turn = Turn::End;
             if let Err(text) = catch_panic("rsl loop", || turn = hosted.client.turn()) {
@@ -377,7 +376,7 @@ impl Clients {
     }
 }
 
-/// The time until a turn, rounded up if it is far away. The loop has run for the time `age`.
+/// Rounds a long `timeout` up, as `ROUNDED` specifies. `age` is how long the loop has been running.
 fn round(age: Duration, timeout: Duration) -> Duration {
     let Some((_, step)) = ROUNDED.iter().find(|(far, _)| timeout >= *far) else { return timeout };
     let at = (age + timeout).as_micros();

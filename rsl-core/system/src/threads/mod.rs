@@ -27,7 +27,7 @@ thread_local! {
     static IS_LOOP: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// Notes that this thread runs the loop of a replica from now on.
+/// Marks this thread as one that runs the loop of a replica.
 pub fn become_loop_thread() {
     IS_LOOP.set(true);
 }

@@ -13,7 +13,7 @@ use super::Task;
 pub enum Next<T> {
     /// Some work.
     Work(T),
-    /// Nothing now. Only a task of the workers gets this answer; it runs again after the next signal.
+    /// There is no work now. Only a worker task gets this result, and the task runs again after the next signal.
     Nothing,
     /// No work will follow.
     End,
@@ -36,12 +36,12 @@ impl Signal {
         self.notify_all();
     }
 
-    /// Whether tasks take the work.
+    /// Whether worker tasks serve the queue, in place of dedicated threads.
     pub fn has_tasks(&self) -> bool {
         self.tasks.get().is_some()
     }
 
-    /// Sets whether the thread that waits here looks for work all the time, and never sleeps.
+    /// Sets whether the waiting thread polls for work continuously instead of sleeping.
     pub fn set_polling(&self, yes: bool) {
         self.polls.store(yes, Ordering::Relaxed);
     }
@@ -49,7 +49,7 @@ impl Signal {
     /// Wakes one thread or task.
     pub fn notify_one(&self) {
         match self.tasks.get() {
-            // A task that is already running checks the queue once more.
+            // Wake the first task that is not running. Each running task that is tried before it checks the queue once more.
             Some(tasks) => {
                 tasks.iter().any(Task::wake);
             }
@@ -73,7 +73,7 @@ impl Signal {
         }
     }
 
-    /// Waits for a signal. Returns false at once in a task: it must return, and runs again after the next signal.
+    /// Waits for a signal. In a worker task, returns false at once. The task must then return, and runs again after the next signal.
     pub fn wait<T>(&self, queue: &mut MutexGuard<'_, T>) -> bool {
         let is_thread = self.tasks.get().is_none();
         if is_thread && self.polls.load(Ordering::Relaxed) {

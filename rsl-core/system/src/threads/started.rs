@@ -32,14 +32,15 @@ impl Threads {
             started.iter().map(JoinHandle::thread).filter(|other| other.id() != thread::current().id());
         let left = others.map(|thread| thread.name().unwrap_or_default().to_owned()).collect();
         drop(started);
-        // A panic was reported where it happened.
+        // The results are ignored, because a thread that panicked has already reported its panic.
         for thread in finished {
             drop(thread.join());
         }
         left
     }
 
-    /// From now on, a thread that runs out of work ends. Threads that are already asleep have to be dismissed once.
+    /// From now on, a thread exits when it runs out of work. The caller must still call `dismiss` once, to end the threads that already
+    /// sleep.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
     }

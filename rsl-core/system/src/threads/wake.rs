@@ -32,7 +32,7 @@ pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
 /// Runs `body`, which gives work to other threads, and wakes them afterwards: a thread that is woken for the first piece of
 /// work often sleeps again before the second one comes.
 pub fn wake_together(body: impl FnOnce()) {
-    /// Wakes the sleepers when it is dropped, so also after a panic.
+    /// A guard that performs the postponed wake-ups when it is dropped, even during a panic.
     struct Woken;
     impl Drop for Woken {
         fn drop(&mut self) {

@@ -14,15 +14,15 @@ use super::{Sleeper, Threads, catch_panic, wake};
 
 /// If no thread has taken waiting work for this long, all threads count as blocked, and more threads start.
 const SPAWN_DELAY: Duration = Duration::from_millis(10);
-/// Another thread also starts when work has waited this long, because callbacks may be waiting for something. This does
-/// not apply above [`MANY`] threads, where the cause is a lack of processor time.
+/// If work has waited this long, another thread starts, because the running callbacks may be blocked. With more than [`MANY`] threads this
+/// rule is off, because the delay then comes from a lack of processor time.
 const SLOW: Duration = Duration::from_millis(100);
 const MANY: usize = 16;
-/// A thread that leaves this many pieces of work in the queue wakes another thread.
+/// If this many jobs remain in the queue after a thread has taken one, that thread wakes another thread.
 const SHARED_FROM: usize = 4;
 /// A thread without work ends after this time.
 const IDLE: Duration = Duration::from_secs(10);
-/// The limit for threads that wait for disks and networks.
+/// The maximum number of threads in a group whose work waits for disks or the network.
 const MAX_THREADS: usize = 1024;
 
 /// A group of threads that starts more when all are busy.
@@ -32,7 +32,7 @@ pub struct Workers {
     name: &'static str,
     /// Up to this many threads start as soon as there is work. Further threads start only after a delay.
     usual: usize,
-    /// Whether the work calls applications.
+    /// Whether these workers run application callbacks.
     is_for_callbacks: bool,
     state: Mutex<State>,
     work: Condvar,
@@ -77,8 +77,8 @@ impl Sleeper for Workers {
             // The keeper thread tries again later.
             tracing::warn!(%error, "cannot create a thread for callbacks");
         }
-        // Only one thread is woken, and its first piece of work may hang. So the keeper has to watch the remaining
-        // work.
+        // Only one thread is woken, and its first job may hang. So the keeper thread, which adds threads when work waits, must watch the
+        // rest of the queue.
         if state.idle == 0 || state.queue.len() > 1 {
             self.call_keeper(&mut state, Instant::now() + SPAWN_DELAY);
         }
@@ -166,7 +166,7 @@ impl Workers {
         }
     }
 
-    /// Makes the keeper wake up by `at`, and starts the keeper if it does not run.
+    /// Makes the keeper thread, which fires timers and adds threads, wake up by `at`. Starts that thread if it is not running.
     fn call_keeper(self: &Arc<Self>, state: &mut State, at: Instant) {
         if !state.keeps {
             let workers = Arc::clone(self);
@@ -189,7 +189,7 @@ impl Workers {
         loop {
             if let Some((_, work)) = state.queue.pop_front() {
                 state.taken_at = Some(Instant::now());
-                // Whoever submits work wakes only one thread for all of it, so this thread wakes the next.
+                // Submitting work wakes only one thread, however much work there is. So this thread wakes another one.
                 if state.queue.len() >= SHARED_FROM && state.idle > 0 {
                     self.work.notify_one();
                 }
@@ -216,8 +216,7 @@ impl Workers {
         let mut dismissals = state.dismissals;
         loop {
             let now = Instant::now();
-            // A dismissal fires all timers early. A live task then sets its timer again, and a task that has ended does
-            // not.
+            // After a call of `dismiss`, fire all timers early. A live task then sets its timer again, and a task that has ended does not.
             let is_dismissed = std::mem::replace(&mut dismissals, state.dismissals) < dismissals;
             while let Some(entry) = state.timers.first_entry()
                 && (entry.key().0 <= now || is_dismissed)
@@ -253,7 +252,7 @@ impl Workers {
     }
 }
 
-/// A task has nothing to do.
+/// The state of a task that has nothing to do.
 const IDLE_TASK: u8 = 0;
 /// The task waits for a thread.
 const QUEUED: u8 = 1;
@@ -261,7 +260,7 @@ const RUNNING: u8 = 2;
 /// The task was woken while it was running, and has to run again.
 const AGAIN: u8 = 3;
 
-/// Work that comes in portions. Only one thread runs it at a time.
+/// A job that runs on the workers each time it is woken. Only one thread runs it at a time.
 pub struct Task {
     workers: Arc<Workers>,
     state: AtomicU8,
@@ -284,7 +283,7 @@ impl Task {
         Arc::new(Task { workers: Arc::clone(workers), state, body, timer: Mutex::default() })
     }
 
-    /// Runs the task soon. Returns false if it runs at this moment; it then runs once more.
+    /// Schedules the task. If the task is already running, returns false and makes it run once more.
     pub fn wake(self: &Arc<Self>) -> bool {
         let wakes = |state| match state {
             IDLE_TASK => Some(QUEUED),
