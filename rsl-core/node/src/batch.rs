@@ -9,7 +9,7 @@ use crate::node::MetadataWrite;
 use crate::storage::{LogWriteError, LogWriter};
 use crate::types::{Decree, Instant};
 
-/// The records of a turn that must become durable. They are written in order and synced once.
+/// The records of one loop iteration that must become durable. They are written in order and synced once.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Changes of the directory's small files, written before the records.
@@ -102,7 +102,7 @@ impl Appended {
         files.note_log_write(took);
         self.defunct.into_iter().for_each(|number| files.write_defunct(number));
         if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
-            // The older progress file stays valid, and a failing disk also fails the log writes.
+            // The error can be ignored: the older progress file stays valid, and a failing disk also fails the log writes.
             tracing::debug!(%error, "cannot write the progress file");
         }
         Written { took, held: self.progress.map(|progress| progress.chosen), ..self.written }

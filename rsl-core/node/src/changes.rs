@@ -1,7 +1,7 @@
 //! Queries the members that a membership change names, and refuses the change if their answers show that it is unsafe. A wish, which is an
 //! operator's request for other members, queries the members that it adds or moves, and then takes [its own steps](crate::Wish). A direct
-//! change, as legacy services make it, has only one step. So the primary queries all proposed members, introduces new directories, and
-//! refuses a change that would stop the set [HARD-395].
+//! change, as legacy services make it, has only one step. So the primary queries all proposed members, sends members with a new directory
+//! the message that lets them vote, and refuses a change that would stop the set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ type Term = (u32, Ballot);
 #[derive(Debug, Default)]
 pub struct LastChange(Mutex<Option<Term>>);
 
-/// What has to hold for a change of the members.
+/// The conditions that a membership change must meet. Each variant is stricter than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Check {
@@ -29,9 +29,9 @@ pub enum Check {
     Nothing,
     /// A majority of the new voting members participates at present.
     Majority,
-    /// In addition, each member that is added or promoted participates.
+    /// Like `Majority`, and every added or promoted member must participate too.
     Newcomers,
-    /// In addition, each member whose address changes answers at the new address.
+    /// Like `Newcomers`, and every member whose address changes must answer at its new address.
     Moved,
 }
 
@@ -74,7 +74,8 @@ fn absences(absent: &[(MemberId, Absence)]) -> String {
 }
 
 /// A change before it reaches the engine. The caller queries the members that [`to_ask`](Self::to_ask) names, passes their answers to
-/// [`review`](Self::review), delivers the engine's introductions, and calls [`submit`](Self::submit).
+/// [`review`](Self::review), sends new members the messages that let them vote (the engine's `introductions`), and calls
+/// [`submit`](Self::submit).
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The number of the configuration on which the caller has based its list.
@@ -162,7 +163,8 @@ impl Change {
         if !asks_all && self.added().next().is_none() {
             return Vec::new();
         }
-        // Members that stay are asked too: one may still need an introduction, which the added members cannot give it.
+        // Existing members are asked too. One of them may still need the message that lets it vote from a new directory, and the added
+        // members cannot send that message.
         let connected = connected();
         let is_asked = |node: &&Node| match self.present.get(node.id) {
             Some(known) if node.id == own => asks_all && known != *node,
@@ -195,11 +197,13 @@ impl Change {
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
         if state.stored.is_on() && !is_kept {
-            // Removed members may be stopped at once, and the checkpoint of a state on disk does not contain that state.
+            // A new voter must already have the state: removed members may be stopped at once, and a checkpoint does
+            // not contain a state on disk.
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        // A silent member is judged by its last announcement. In a set with non-voting members, an earlier change has checked it.
+        // For a member that does not answer, use the features that it last announced. If the set already has non-voting members, an earlier
+        // change has checked the existing members.
         let is_asked = |member: &MemberId| has_non_voting(present) && present.contains(*member);
         for member in silent
             .into_iter()
@@ -234,7 +238,7 @@ impl Change {
             return Err(ChangeRefused::EarlierRelease(*member, "several votes in flight"));
         }
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
-        // These absences are no reason to refuse, because the stepwise change waits until they end.
+        // These conditions do not refuse the change, because a stepwise change waits until they are resolved.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
         if absent.is_empty() || self.check == Check::Nothing {
             Ok(features)
@@ -243,8 +247,8 @@ impl Change {
         }
     }
 
-    /// Returns answers for a second [`review`](Self::review) if a new directory has not received its
-    /// [introduction](crate::engine::Engine::introductions). Such a member might not get the right to vote, so it counts as silent.
+    /// Returns the answers for a second [`review`](Self::review), if a member with a new directory has not received the [message that lets
+    /// it vote](crate::engine::Engine::introductions). That member might not get the right to vote, so it counts as silent.
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
         let is_untold = |(member, answer): &Probe| {
@@ -289,7 +293,7 @@ impl Change {
         let is_guarded = has_non_voting(&self.present) || has_non_voting(&self.members);
         let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= self.number);
         let is_watched = is_guarded || follows_one(*last.lock());
-        // `status` waits for the loop, so it runs without the lock: a handler of the loop's diagnostic log may call this too.
+        // Call `status` without the lock: it waits for the event loop, where a diagnostic log handler may be calling this function too.
         let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
         let mut last = last.lock();
         // An earlier change that was not committed ends with its term, so it does not block a later term.
@@ -331,7 +335,7 @@ fn judge(
     };
     absent.retain(|(member, why)| {
         let has_moved = check == Check::Moved && !stays(*member);
-        // The acknowledgements from a new address count only after the change.
+        // `NotFollowing` is ignored for a moved member, because acknowledgements from its new address count only after the change.
         votes(members, *member) > votes(present, *member) || has_moved && *why != Absence::NotFollowing
     });
     if check >= Check::Newcomers && !absent.is_empty() {

@@ -15,7 +15,7 @@ use crate::types::Instant;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
 const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a source that sends keep-alives may take for its next piece, before a primary is asked to pause for a copy too.
+/// How long a source may send only keep-alives before the primary is also asked for a copy, even if the primary must pause to make it.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 
 /// The attempts to copy one state from sources of the type `S`.
@@ -116,7 +116,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
             if steps > attempt.steps || watch.is_busy() {
                 attempt.is_alone_until = now + self.timeout;
-                // Reading a refusal also makes the receiver busy, but is no progress of a copy.
+                // Only bytes of the state count as progress. The receiver is also busy while it reads a refusal.
                 if steps > 0 {
                     *moved_at = now;
                 }
@@ -133,8 +133,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
-    /// Limits how many stalled sources are remembered besides the `present` ones. Some are kept, because a replica that has invited this
-    /// one may be a source again in a later round.
+    /// Limits how many stalled sources that are not in `present` are remembered. A few are kept, because a replica that has sent an
+    /// invitation may become a source again.
     fn forget_former(&mut self, present: &[S]) {
         let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
         let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);

@@ -11,7 +11,7 @@ use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
 use crate::types::Decree;
 use crate::wire::Vote;
 
-/// Writes a state while execution continues.
+/// A function that saves a snapshot of the state while execution continues.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// Loads a saved state into a fresh object. The error says how the result differs from the state that was saved.

@@ -4,13 +4,13 @@ use crate::engine::{AbortReason, Command, Fate};
 use crate::shared::{Cookie, Refused};
 use crate::types::Decree;
 
-/// A callback without a result. Changes of role, their aborts and a bootstrap are ordered among the decrees, and run on the thread that
-/// also asks the application the engine's questions. So they overlap neither a decree nor a question [API-61].
+/// A callback without a result. Role changes, the aborts that they cause, and bootstraps are delivered in order with the decrees. They run
+/// on the thread that also passes the engine's questions to the application, so they overlap neither a decree nor a question [API-61].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notification {
-    /// A request will not be executed with its cookie.
+    /// A request was aborted. If it is executed after all, that happens without its cookie.
     Abort(Cookie, Refused),
-    /// A change of the members will not be executed with its cookie.
+    /// A membership change was aborted. If it is executed after all, that happens without its cookie.
     AbortChange(Cookie, Refused),
     /// The replica has become primary (`true`), or has stopped being primary.
     Status(bool),

@@ -114,7 +114,7 @@ pub struct ExecutionOrder {
     is_saving_snapshot: bool,
     /// The executed decree that asked for a checkpoint. Execution waits until the engine sends `Save` or `Release` for that decree.
     asked: Option<Decree>,
-    /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
+    /// Whether execution is paused until this replica's promotion to primary is announced or cancelled [PROTO-129].
     hold: bool,
     /// Decrees are being fetched from another member, and a later decree may order a command in an earlier one to be skipped. So execution
     /// waits for later votes of the fetch [V7-52].
@@ -133,7 +133,8 @@ pub struct ExecutionOrder {
     late: Vec<Command>,
     /// The notifications that are due. The callback thread takes them.
     due: Vec<Notification>,
-    /// How many notifications were queued, have become due, and were delivered. Execution waits while one is due.
+    /// The numbers of notifications that were queued, that have become due, and that were delivered. Execution waits until all due
+    /// notifications are delivered.
     queued: u64,
     reached: u64,
     delivered: u64,
@@ -146,8 +147,8 @@ impl ExecutionOrder {
         ExecutionOrder { limit, ..ExecutionOrder::default() }
     }
 
-    /// Queues the jobs of a turn, and opens or closes the request queue when the role changes. Returns the number of the last notification
-    /// among these jobs, if there is any.
+    /// Queues the jobs from one loop iteration, and opens or closes the request queue when the role changes. Returns the number of the last
+    /// notification among these jobs, if there is any.
     pub fn submit(
         &mut self,
         state: &NodeState,
@@ -161,7 +162,7 @@ impl ExecutionOrder {
                     assert!(vote.decree() >= self.newest, "decrees are queued in order [PROTO-138]");
                     self.newest = vote.decree();
                     state.progress.add_pending(1);
-                    // A vote that is not in the log yet is in memory anyway.
+                    // The memory limit does not apply to a vote that is not in the log yet, because that vote is in memory anyway.
                     let limit = if state.progress.is_logged(vote.decree()) { self.limit } else { u64::MAX };
                     self.push_vote(vote, tokens, change, now, limit);
                 }
@@ -250,13 +251,14 @@ impl ExecutionOrder {
         {
             return None;
         }
-        // Nothing precedes the first job, but that job itself may have to wait.
+        // No other work comes before the first queued job, but that job itself may have to wait.
         let Due::Step(step) = self.decide(state) else { return None };
         self.performer = Performer::Loop;
         Some(step)
     }
 
-    /// Ends the step that was lent to the loop. If the step did not complete, no further decree is executed.
+    /// Ends a step that the event loop has performed after [`lend`](Self::lend). If the step did not complete, no
+    /// further decree is executed.
     pub fn take_back(&mut self, is_whole: bool) {
         assert_eq!(self.performer, Performer::Loop, "only a lent step comes back");
         self.performer = Performer::Nobody;
@@ -278,7 +280,8 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
-            // The fetch is incomplete and may lack an order to skip a command, so the queued decrees are left to the next start.
+            // An unfinished fetch may have missed an order to skip a command, so the queued decrees are not executed
+            // until the replica restarts.
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
@@ -304,12 +307,13 @@ impl ExecutionOrder {
         if self.reach() {
             return Due::Notifications;
         }
-        // Only decrees wait for the engine: its decision on a checkpoint may need a question that is queued after a notification.
+        // Only decrees wait for the engine; notifications do not. To decide on a checkpoint, the engine may need the application's answer
+        // to a question that is queued after a notification.
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
         let waits = self.hold || self.asked.is_some() || is_near;
-        // A state on disk must not get ahead of the log, because a restart would refuse it.
+        // A state on disk must not get ahead of the log, because the replica would refuse to restart with such a state.
         let is_early = state.stored.is_on()
             && matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if !state.progress.is_logged(vote.decree()));
         let is_held = (waits && self.jobs.front().is_some_and(Job::is_decree)) || (is_early && has_loop);
@@ -378,7 +382,7 @@ impl ExecutionOrder {
         self.jobs.len()
     }
 
-    /// Records that the loop has ended. Execution continues, so that the notifications before the stop are still delivered.
+    /// Records that the event loop has ended. Execution continues, so that the notifications queued before the stop are still delivered.
     pub fn engine_gone(&mut self, state: &NodeState) {
         state.progress.set_lease(None);
         self.is_engine_gone = true;
@@ -455,7 +459,7 @@ impl ExecutionOrder {
         self.jobs.push_back(Job::Notify(notification));
     }
 
-    /// Makes the notifications at the front due. Returns whether there were any.
+    /// Marks the notifications at the front of the queue as due. Returns whether there were any.
     fn reach(&mut self) -> bool {
         let before = self.reached;
         while let Some(Job::Notify(next)) = self.jobs.pop_front_if(|job| matches!(job, Job::Notify(_))) {
@@ -501,7 +505,7 @@ impl ExecutionOrder {
         self.jobs.push_back(Job::Execute { vote, tokens, change, since });
     }
 
-    /// Announces the promotion before the waiting decrees, but after the jobs that end an earlier term.
+    /// Queues the notification of the promotion ahead of the waiting decrees, but after the jobs that end an earlier term.
     fn promoted(&mut self) {
         self.hold = false;
         self.primary = true;

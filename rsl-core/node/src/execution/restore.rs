@@ -82,7 +82,8 @@ impl<'a> Restoring<'a> {
             let end = read_chosen(disk, self.directory, after, Decree(u64::MAX), &mut |vote| {
                 service.read_ahead(vote);
             });
-            // A primary proposes records only for committed decrees, so a record is valid even if its own entry is uncommitted.
+            // A primary only proposes records about decrees that are already committed. So a record is valid even if
+            // the entry that holds it is uncommitted.
             let unproved = end.unproved.iter().flat_map(Vote::request_slices);
             unproved.filter_map(Kind::about_the_past).for_each(|kind| service.note_record(kind));
             service.applied.lock().agreement.begin_replay();
@@ -187,7 +188,8 @@ impl RestoreTarget for Restoring<'_> {
 impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
-        // Commands before a fork count as readable, because the operator has restored or recovered them for the present build [V7-53].
+        // Commands before the last fork of the history need no check for unknown fields, because the operator has restored or recovered
+        // them for this build [V7-53].
         if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
             self.executor.state.service.note_readable(fork.decree.next());
         }

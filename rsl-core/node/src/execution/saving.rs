@@ -106,7 +106,7 @@ impl Executor<'_> {
         if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
             return Err(files.publish(draft));
         }
-        // Waiting is useless if execution is blocked by the next save, because it would never reach the digest.
+        // Do not wait if the next save blocks execution, because execution would never reach the awaited digest.
         let is_wrong = self.state.differs() || self.state.service.verdict().is_some();
         if !self.state.order.lock().stands_at_save() && !is_wrong {
             return Ok(draft);
@@ -176,7 +176,7 @@ impl Executor<'_> {
     ) -> io::Result<Vote> {
         let executed = self.state.progress.executed();
         if request.at != executed || self.state.order.lock().has_gap() {
-            // The name of such a file would not match its contents.
+            // The checkpoint would be named after another decree than the one that the state has reached.
             return Err(io::Error::other(format!("the state is at decree {executed} already")));
         }
         if self.is_state_ahead() {

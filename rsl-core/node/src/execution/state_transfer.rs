@@ -20,7 +20,8 @@ use crate::wire::codec::{Reader, put_ballot};
 
 /// The maximum number of bytes that are read after a state.
 const LONGEST_TRAILER: u64 = 4096;
-/// How long a copy without a ballot waits to learn that its decree is committed. The commit may need this replica's vote.
+/// How long a copied state that came without a ballot is kept until its decree is known to be committed. The wait is limited, because the
+/// commit may need this replica's vote.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
@@ -82,9 +83,10 @@ pub struct CopyPosition {
 }
 
 impl CopyPosition {
-    /// Decides on a copy that has been complete for `waited`. A restart refuses a state that is ahead of the log, so the log must reach the
-    /// copy's decree with votes that are final: they are known to be committed, or their ballot is at least the source's promise. The first
-    /// condition alone is not enough, because the set may commit nothing more until this replica has its state.
+    /// Decides what to do with a copied state that was completed `waited` ago. A replica cannot restart with a state
+    /// that is ahead of its log, so the log must first have final votes up to the copy's decree. A vote is final if it
+    /// is known to be committed, or its ballot is at least the source's promise. The second case is needed because the
+    /// set may commit nothing more until this replica has its state.
     #[must_use]
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
         let CopyPosition { decree, promised } = self;
@@ -114,7 +116,8 @@ impl<'a> Executor<'a> {
         let turn =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
-        // After a restart the state may be ahead of execution, which may be unable to advance until the receiver has its copy and votes.
+        // After a restart, the state may contain decrees that execution has not reached. Waiting for execution could block forever, because
+        // a commit may need the vote of the member that waits for this copy.
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
         let at_least = match recipient {
@@ -136,10 +139,9 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
-            // A backup names the members, so no change of the members may lie between the executed decree and `decree`. No
-            // vote follows an undecided change, and a starting replica executes every decided change. So there is no such
-            // change if no committed decree waits and the log is complete. A copied state may end at an undecided change,
-            // but that change has no requests, and the backup omits it.
+            // A backup records the members, so they must not change between the executed decree and `decree`. That holds if the log is
+            // complete and no committed decree awaits execution: a starting replica executes every decided change, and no vote follows an
+            // undecided change. A copied state may end at an undecided change, but that change has no requests, and the backup omits it.
             let (executed, has_whole_log) =
                 (state.progress.executed(), state.stored.promised.lock().is_some());
             if state.progress.passed() > executed {

@@ -34,8 +34,8 @@ pub trait Releaser {
     fn finish(&mut self) -> Option<SpareJournal>;
 }
 
-/// If the journal's file is full, switches to another file, and has `releaser` sync the logs with records in the full one. The file of the
-/// previous rotation is reused. If a log cannot be synced, the full file is kept for the next start of that log's replica.
+/// If the journal's file is full, switches to another file, reusing the file from the previous rotation. `releaser` then syncs the logs
+/// that have records in the full file. If a log cannot be synced, the full file is kept until that log's replica restarts.
 pub fn rotate_journal(journal: &mut Journal, directory: &Path, releaser: &mut impl Releaser) {
     if !journal.is_full() {
         return;

@@ -56,7 +56,7 @@ pub struct Files {
     log_time: Arc<LogTime>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
-    /// The checkpoints after the one that the start has loaded. A restart would skip them too.
+    /// The checkpoints that are newer than the one loaded at startup. A restart would skip them again.
     skipped: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
@@ -278,12 +278,12 @@ impl Files {
         self.directory.keep_return_mark(mark)
     }
 
-    /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
-    /// logs in it are still needed.
+    /// Deletes the files that the retention settings do not require. Logs in the index are kept, because the engine removes unneeded logs
+    /// from the index first.
     pub fn clean_up(&self) {
         self.find_way_back();
         let needed = if self.way_back.lock().is_some() { Decree::ZERO } else { self.index.oldest() };
-        // After a rollback, the checkpoints of the newer build may follow the current one.
+        // The current checkpoint is kept explicitly, because after a rollback the newer build may have left later checkpoints.
         let mut kept = self.lent();
         kept.extend(self.current_checkpoint().into_iter().chain(self.way_back_checkpoint()));
         let mut pacer = self.pacer();

@@ -17,7 +17,7 @@ const RELEASE_BYTES: u64 = 512 << 10;
 
 pub(super) struct ReadOnce {
     file: Arc<dyn DiskFile>,
-    /// The end of the released bytes.
+    /// The file offset up to which blocks have been released, and the pacer for releasing more.
     released: Mutex<(u64, Pacer)>,
 }
 

@@ -8,7 +8,7 @@ use rsl_core_protocol::wire::admin::KEEP_ALIVE;
 /// A copy has made progress when it has grown by this many bytes.
 const PROGRESS_STEP_BYTES: u64 = 16 << 10;
 
-/// One attempt of [`Attempts`](crate::Attempts).
+/// The progress of one attempt to copy a state. See [`Attempts`](crate::Attempts).
 #[derive(Debug, Default)]
 pub struct Watch {
     arrived: AtomicU64,

@@ -1,5 +1,5 @@
-//! Keeps the files that the earlier build of a service needs during an upgrade: the last checkpoint that this build can
-//! load, and the logs [V7-63].
+//! Keeps the files needed to roll back an upgrade of the service: the last checkpoint that the earlier build can load,
+//! and the logs [V7-63].
 
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::format::FileName;
@@ -14,7 +14,7 @@ use crate::replicated::saved_by;
 pub(super) struct WayBack {
     /// The version of the set.
     version: u32,
-    /// The newest checkpoint that every build of that version can load.
+    /// The newest checkpoint that every build of `version` can load.
     pub(super) checkpoint: Option<CheckpointInfo>,
 }
 
@@ -46,7 +46,8 @@ impl Files {
         self.set_way_back(None);
     }
 
-    /// Stops offering files that somebody has deleted. A member that needs them would never turn to the newest checkpoint.
+    /// Stops offering the files for a rollback if they were deleted. Otherwise a member would keep asking for them
+    /// instead of the newest checkpoint.
     pub(super) fn check_way_back(&self) {
         if self.offered().is_none() {
             return;

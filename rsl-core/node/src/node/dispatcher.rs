@@ -35,7 +35,7 @@ pub(super) struct Dispatcher {
     pub(super) files: Arc<Files>,
     pub(super) appends: Appends,
     pub(super) batch_delay: BatchDelay,
-    /// The first decree that the logs serve, as last reported to the engine.
+    /// The first decree that other members can fetch from the logs, as last reported to the engine.
     serves_from: Option<Decree>,
     /// The results of the core. Empty between turns, and kept to reuse its memory.
     pub(super) output: Output,
@@ -92,7 +92,7 @@ impl Dispatcher {
         let Some(released) = self.appends.written(through, &self.state.progress) else { return false };
         self.batch_delay.written(written.took);
         if self.state.stored.is_on() {
-            // The next decree may have waited for its vote to be durable.
+            // Wake execution, because the next decree may have been waiting for its vote to become durable.
             actions.push(Action::Apply(Vec::new()));
         }
         actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
@@ -140,7 +140,8 @@ impl Dispatcher {
         let role = core.role;
         let lease = self.output.lease.take();
         if lease.is_some() {
-            // A reader that sees the lease has to see all that was chosen before it.
+            // Publish the committed decree before the lease, so that a reader that sees the lease also sees all decrees
+            // committed before the lease began.
             progress.set_passed(core.passed);
         }
         progress.set_lease(lease);
@@ -152,14 +153,16 @@ impl Dispatcher {
             tracing::info!(?role, "role");
             let own = self.own;
             if was_primary && core.promised.member == own && self.primary == Some(own) {
-                // The replica has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
+                // The replica has stepped down on its own, so no new primary's vote will update the reported primary.
+                // Clear it here [PROTO-126].
                 self.hint_primary(MemberId::EMPTY, actions);
             }
             actions.push(Action::Observe(Observation::Role(role)));
         }
     }
 
-    /// Publishes what the copy of a state depends on. `promised` is `None` while the directory may have lost promises.
+    /// Publishes the values that are needed to send or receive a copy of the state. `promised` is `None` while the
+    /// member may have lost promises.
     pub(super) fn publish_for_copies(&self, promised: Option<Ballot>, status: impl FnOnce() -> Status) {
         if self.state.offers_state() {
             *self.state.stored.promised.lock() = promised;

@@ -63,7 +63,8 @@ impl Dispatcher {
         metadata.hold(actions);
     }
 
-    /// Turns an effect into an action, or leaves it in `rest`. `role` and `status` are those of the core after its turn.
+    /// Turns an effect into an action, or defers it to `rest`. `role` and `status` describe the consensus core after it
+    /// has produced the effect.
     pub(super) fn order_effect(
         &mut self,
         now: Instant,
@@ -82,7 +83,7 @@ impl Dispatcher {
             Effect::Append { seq, record, new_log } => {
                 match &record {
                     Record::Vote(vote) => {
-                        // A linked vote may replace earlier ones.
+                        // Track the lowest decree, because in protocol version 7 a vote may replace earlier entries.
                         let (decree, owner) = (vote.decree(), vote.ballot().member);
                         rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
                         // A replica that has stepped down in this turn is not the primary, even if it still logs a vote of its own.
@@ -99,7 +100,7 @@ impl Dispatcher {
             Effect::Disconnect(connection) => actions.push(Action::Disconnect(connection)),
             Effect::Peers(configuration) => {
                 actions.push(Action::Peers(configuration));
-                // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
+                // Report the primary again, because the owner of the newest ballot may have joined or left the set [PROTO-126].
                 self.primary = None;
                 self.hint_primary(status().current_primary.unwrap_or(MemberId::EMPTY), actions);
                 rest.later.push(Action::Resolve);
@@ -134,8 +135,8 @@ impl Dispatcher {
                 self.state.history.lock().trim(first, &self.limits);
                 rest.clean_up = true;
             }
-            // Batches are written in order, and this number is written after the records of its batch. Therefore
-            // `after` needs no check.
+            // `after` needs no check: batches are written in order, and the defunct configuration number is written
+            // after its batch's records.
             Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
             Effect::Voted { decree: _, took } => {
                 self.batch_delay.voted(now, took, &self.state.request_queue);

@@ -141,8 +141,8 @@ impl FileWatch {
         renews
     }
 
-    /// Replaces a lost checkpoint or older log only once between restarts, because the service itself may be moving those files away. The
-    /// newest log is always replaced. Returns whether a repair begins.
+    /// Starts to replace the lost files, and returns whether it did. The newest log is always replaced. A checkpoint or an older log is
+    /// replaced only once between restarts, because the service itself may be moving those files away.
     fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
         // The newest log may begin before the decree in its file name [V7-21]. To restart, the replica needs a checkpoint

@@ -72,13 +72,13 @@ pub enum Action {
     Disconnect(ConnectionId),
     /// Close the connection to this member, and answer with [`NodeEvent::Reset`].
     Redial(MemberId),
-    /// Send the queued messages. So a vote travels while this replica logs it [DEC-11].
+    /// Send the queued messages now, so that a vote is transmitted while this replica writes it to the log [DEC-11].
     Flush,
     /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution.
     Apply(Vec<Apply>),
     /// Abort these forwarded requests with [`ExecutionOrder::give_back`](crate::ExecutionOrder::give_back).
     GiveBack(Vec<(Write, Fate)>),
-    /// Ask the application after the notifications so far, and answer with [`Event::Answered`].
+    /// Ask the application this question after the queued notifications, and reply with [`Event::Answered`].
     Ask(QuestionId, Question),
     /// The application may be asked for the addresses of the new peers, after the notifications so far.
     Resolve,
@@ -96,7 +96,7 @@ pub enum Action {
     Scrub,
     /// Make the batch durable after all earlier ones, through [`Appended`](crate::Appended), and answer with [`NodeEvent::Written`].
     Write {
-        /// The records of the turn.
+        /// The log records of this iteration of the event loop.
         batch: Batch,
         /// The next vote may begin before this one ends, so the loop should not block on the disk.
         is_urgent: bool,

@@ -69,7 +69,7 @@ impl Member {
         let mut identity =
             IdentityState::new(record, (&cx.core, &cx.state), started, &cx.settings, random, now);
         let takes_state = matches!(cx.state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
-        // The state of another member repairs every difference except one in the log.
+        // Copying another member's state repairs every kind of divergence, except different log entries.
         if takes_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
             identity.note_difference(None);
         }
@@ -120,7 +120,8 @@ impl Member {
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
         let has_legacy_peers = environment.has_legacy_peers();
-        // The operating system of a frozen member accepts connections too, so only a member's own messages show which library it runs.
+        // A silent connection does not prove that a member runs the legacy library, because the operating system also accepts connections
+        // for a frozen process. Only the member's messages count.
         let has_spoken = || identity.machine.features().any(|(_, features)| features == Some(0));
         cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_spoken());
         if mem::replace(&mut self.has_legacy_peers, has_legacy_peers) != has_legacy_peers {
@@ -174,7 +175,7 @@ impl Member {
             }
             Message::FetchCheckpoint(header) => {
                 if let FetchKind::Checkpoint { decree, size, .. } = kind {
-                    // A primary only needs any checkpoint, whereas another role replaces its state with the copy.
+                    // For a primary, any checkpoint will do. In other roles the copy replaces the state, so it must be newer than the log.
                     let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
                     (*from, *size) = cx.files.resume(header, *from, *size, after);
                     *decree = header.decree;
@@ -188,7 +189,8 @@ impl Member {
 
     /// Answers whether this replica may become primary. `None` if the application has to decide.
     fn own_answer(&self, cx: &Context, now: Instant) -> Option<Answer> {
-        // A replica that has lost its identity would give the set a new one, and has also lost its recorded list of members [V7-45].
+        // A replica that has lost its identity file must not lead: it would give the set a new identity, and it has also lost its recorded
+        // list of members [V7-45].
         let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
         if is_adrift || now < cx.abstains_until || self.identity.has_other_list_for(cx.core.reached().1) {
             return Some(Answer::MayLead(None));
@@ -273,13 +275,14 @@ impl Member {
         match cx.core.role() {
             // The application is not notified of a term whose only purpose is to commit the order to skip a command [V7-52].
             Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
-            // A primary that prepares again to outbid a promise stays primary for the application [V7-42].
+            // A primary that runs another Prepare, to exceed a higher promised ballot, still appears as primary to the application [V7-42].
             Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,
             role => role,
         }
     }
 
-    /// The last steps before the effects. `is_logged`: every record is durable. Returns the reason if the replica has to restart.
+    /// Runs the last steps of a loop iteration, before the engine's effects are handled. `is_logged` means that every log record is
+    /// durable. Returns the reason if the replica has to restart.
     pub(super) fn end_turn(
         &mut self,
         cx: &mut Context,
@@ -327,7 +330,7 @@ impl Member {
                     return None;
                 }
             }
-            // The checkpoint would make the wrong list of members permanent.
+            // Refuse the save: the replica was started with the wrong list of members, and a checkpoint would make that list permanent.
             Effect::Apply(Apply::Save(request))
                 if self.identity.has_other_list_for(request.configuration.number) =>
             {
@@ -369,9 +372,10 @@ impl Member {
         }
     }
 
-    /// Narrows the peers that may be asked for a state on disk. Returns the learn ports of further sources.
+    /// Removes from `links` the peers that must not be asked for a state on disk. Returns the learn ports of additional sources.
     pub(super) fn state_sources(&mut self, cx: &Context, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        // An earlier release gives its state to anybody, and another set may have taken over the address of a silent member.
+        // Ask only peers known to be in this set. Another set may have taken over a silent member's address, and an earlier release gives
+        // its state to anybody.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         links.retain(|link| self.service.can_load_state_of(cx, link.member));
         if let Some(Repair::TakeState(source)) = cx.state.service.repairs.lock().pending

@@ -112,7 +112,7 @@ pub struct ReplicaNode {
     cx: Context,
     member: Member,
     dispatcher: Dispatcher,
-    /// Since when bookkeeping events have waited for a turn.
+    /// When the oldest unhandled bookkeeping event arrived. Such events need no immediate turn of the event loop.
     waiting_since: Option<Instant>,
     /// The deadline of the engine. It changes only in the engine's turns.
     core_due_at: Option<Instant>,

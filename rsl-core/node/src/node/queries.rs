@@ -32,7 +32,7 @@ impl ReplicaNode {
         self.member.identity.machine.connections().collect()
     }
 
-    /// Whether a turn would read the sockets.
+    /// Whether the next iteration of the event loop would read messages from the sockets.
     pub const fn takes_messages(&self) -> bool {
         !self.dispatcher.is_persisting
     }
@@ -42,7 +42,8 @@ impl ReplicaNode {
         readiness::unready(&self.cx, self.member.trouble(&self.cx), now)
     }
 
-    /// The known difference between this replica and other members, unless a majority agrees with this replica [V7-47].
+    /// Describes how this replica has diverged from other members. `None` if no divergence is known, or a majority
+    /// agrees with this replica [V7-47].
     pub fn difference(&self) -> Option<String> {
         self.member.trouble(&self.cx).difference
     }
@@ -96,7 +97,8 @@ impl ReplicaNode {
         questions_for(self.wanted(now), self.cx.core.version(), edit, is_forced)
     }
 
-    /// Accepts an operator's request for other members, after the review of its [questions](Self::questions_for).
+    /// Accepts an operator's request to change the members. The answers to its [status queries](Self::questions_for)
+    /// must have been checked.
     pub fn wish(&mut self, now: Instant, wish: Wish) {
         self.member.wishes.add(now, wish);
     }
@@ -142,13 +144,14 @@ impl ReplicaNode {
             absent.retain(|(other, _)| *other != member);
             absent.push((member, why));
         }
-        // The application is notified of a checkpoint before the engine is, and may add a member at once.
+        // The application hears of a new checkpoint before the engine does, and may add a member at once. So the engine's `NoCheckpoint` is
+        // ignored if a checkpoint was saved.
         absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.cx.files.checkpoints().saved == 0);
         absent
     }
 
-    /// Detects that another replica answers in place of a member at its proposed address. Only a present voter must answer
-    /// from its known directory.
+    /// Detects that the replica answering at a member's proposed address is not that member. The directory id is
+    /// checked only for current voters.
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let own = *self.cx.state.set_identity.lock();
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
@@ -168,14 +171,15 @@ impl ReplicaNode {
         }
     }
 
-    /// The introductions that new directories among the proposed members need before the change. `None`: ask again after the next turn.
+    /// The messages that let proposed members with a new directory vote. They must be sent before the change. `None` means: ask again after
+    /// the next turn of the event loop.
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         self.cx.core.introductions().filter(|_| !has_answers)
     }
 }
 
-/// The members that have to answer before this edit of the `lists`.
+/// Builds a `Change` that names the members which must answer a status query before the edit is made.
 pub(super) fn questions_for(
     lists: Wanted,
     version: ProtocolVersion,
@@ -231,7 +235,7 @@ pub(super) fn checkpoint_sources(
     peers: Vec<SocketAddrV4>,
 ) -> Sources {
     Sources {
-        // The checkpoint of another member's state on disk points to that member's disk.
+        // With a state on disk, no peer is a source, because a peer's checkpoint only points to that peer's own store.
         peers: if state.stored.is_on() { Vec::new() } else { peers },
         own,
         version: status.version,

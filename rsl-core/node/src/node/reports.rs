@@ -17,7 +17,7 @@ pub(super) struct Reports {
     said: TopicLimits<&'static str, MemberId>,
     /// The rate limit for differences: by subject, kind, whether the position is known, and peer.
     differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
-    /// The rate limit for what a repair waits for: by text, so that the operator sees each change.
+    /// Rate-limits the messages that say what a repair waits for. The limit is per text, so that the operator sees each new reason.
     repairs: LogLimit<String>,
     /// Since when a legacy member that cannot read the set's votes has been connected.
     excluded_since: Option<Instant>,
@@ -27,7 +27,8 @@ pub(super) struct Reports {
 
 /// A member of this release identifies itself within this time. Until then it looks like a legacy member.
 const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
-/// How long a refusal explains a member's silence. This replica repeats its question within that time, which renews the refusal.
+/// How long a member's refusal is reported as the reason for its silence. This replica asks again within that time, and so gets a new
+/// refusal if the cause persists.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 
 impl Reports {

@@ -1,4 +1,4 @@
-//! One turn of a node's event loop: its events, its steps, and when the next turn is due.
+//! One iteration (turn) of a node's event loop: handles the events, runs the engine, and computes the next deadline.
 
 use std::mem;
 use std::time::Duration;
@@ -20,7 +20,7 @@ impl ReplicaNode {
         self.hold(actions);
     }
 
-    /// Has the identity file written first, if the next messages and records depend on its contents.
+    /// Schedules a write of the identity file ahead of the next messages and records, if they depend on its contents.
     fn order_identity_write(&mut self) {
         if mem::take(&mut self.member.identity.is_urgent) {
             self.cx.metadata.order(MetadataWrite::Identity);
@@ -157,7 +157,8 @@ impl ReplicaNode {
         }
     }
 
-    /// Runs a short turn between two full turns. The first full turn handles the timers, so the second must have no effect.
+    /// Checks that a short turn, which skips some steps of the engine, misses nothing. A full turn first handles the timers. Another full
+    /// turn follows the short turn, and must have no effect.
     fn check_short_turn(&mut self, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let events = mem::take(&mut self.cx.events);
         self.run_core(turn, actions);
@@ -183,7 +184,8 @@ impl ReplicaNode {
         }
         self.member.before_engine(&self.cx);
         self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.dispatcher.output);
-        // An application that waits to skip a command cannot be asked: it has no state, and its thread is busy looking for a copy.
+        // While the replica waits to skip a command, the application cannot be asked to accept messages: it has no state, and its thread is
+        // busy looking for a copy.
         if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
             while let Some(answers) = self.dispatcher.accept_messages() {
                 self.cx.core.handle(now, answers, &mut self.dispatcher.output);

@@ -1,4 +1,4 @@
-//! Advances the log to the time that the application has asked for: the leader submits a request that carries only a time.
+//! Implements the application's alarm: at the requested time, the leader submits a request that carries only a timestamp.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ impl Alarm {
         };
         match self.at.filter(|_| is_leader) {
             Some(at) if at <= now.max(self.reached) => {
-                // While a save or a digest pauses execution, further requests would only pile up in the log.
+                // Back off while the alarm is overdue: if a save or a digest has paused execution, further requests
+                // would only pile up in the log.
                 let overdue = Duration::from_micros(now.0.saturating_sub(at.max(self.reached).0));
                 (Some(Kind::Alarm.bare(Some(now))), (overdue / 2).clamp(RETRY_INTERVAL, MAX_POLL_INTERVAL))
             }

@@ -64,7 +64,7 @@ impl Answers {
         std::mem::take(&mut self.batch)
     }
 
-    /// Adds the batch of `applied.decree` to what the members compare.
+    /// Adds the answer checksums of the batch of `applied.decree` to the running checksums that the members compare.
     pub(super) fn publish(&mut self, applied: &mut Applied) {
         for (index, checksum) in self.checksums.drain(..) {
             // The same answers in another order give another checksum.

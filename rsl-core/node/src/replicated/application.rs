@@ -22,17 +22,17 @@ pub trait Application {
     fn loaded(&mut self, version: u32);
     /// A digest of the state, if its traits offer one.
     fn digest(&self) -> io::Result<u64>;
-    /// Applies a batch with [`Batch::run`]. A state on disk stores the returned notes in the same transaction.
+    /// Applies a batch with [`Batch::run`]. A state on disk stores the returned `Notes` in the same transaction.
     fn apply(&mut self, batch: Batch<'_, Self::Answer>) -> io::Result<()>;
     /// The latest time at which the application wants its next batch.
     fn alarm(&mut self) -> io::Result<Option<Time>>;
-    /// The present state, if it can be written while batches are applied.
+    /// A snapshot that can be saved while further batches are applied, or `None` if the application offers none.
     fn snapshot(&self) -> io::Result<Option<Snapshot>>;
     /// Writes the present state.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
     /// Replaces the state with a saved one. On disk this may take several transactions, which must not change the notes.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
-    /// `None` for a state in memory.
+    /// The application's store, or `None` for a state in memory.
     fn as_store(&mut self) -> Option<&mut dyn Store>;
     /// Drops an object that has held a whole state, while the member continues.
     fn discard(self)
@@ -49,9 +49,9 @@ pub trait Application {
 
 /// Access to the notes: the library's own metadata in the store of a state on disk.
 pub trait Store {
-    /// Stores these notes, of which there may be none, and makes everything durable.
+    /// Stores these metadata entries, if there are any, and makes the whole store durable.
     fn sync(&mut self, notes: Notes) -> io::Result<()>;
-    /// The note that was stored last under this key.
+    /// Reads the metadata entry (note) that the library last stored under this key.
     fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>>;
 }
 
@@ -73,15 +73,16 @@ impl Answer for Vec<u8> {
     }
 }
 
-/// The member that runs a core. The state may be locked during these calls.
+/// The interface of a `Core` to the member that runs it. The application's state may be locked during these calls.
 pub trait Host {
     /// A monotonic clock. The core reads it after a sync, so that a slow sync does not make the next sync due at once.
     fn now(&self) -> Instant;
     /// The identity of the set, if it has one.
     fn set_identity(&self) -> Option<SetId>;
-    /// Receives the application's alarm after each batch and each load, if the application keeps time.
+    /// Reports when the application wants its next batch. Called after each batch and each load, if the application
+    /// uses the time of the set.
     fn set_alarm(&self, alarm: Alarm);
-    /// What the core shares with the node that is currently running.
+    /// The state that the `Core` shares with the running node.
     fn service(&self) -> Arc<ServiceState>;
 }
 
@@ -89,7 +90,7 @@ pub trait Host {
 pub trait Callers<Answer> {
     /// Takes the outcome of the next request. Its caller must not get it before [`release`](Self::release).
     fn hold(&mut self, done: Done<Answer>);
-    /// Hands out the outcomes that are held.
+    /// Delivers the outcomes that `hold` has collected to their callers.
     fn release(&mut self);
     /// Reports that reads and streams can see the decree. A sync of the store may follow.
     fn applied(&mut self, decree: Decree);

@@ -59,7 +59,7 @@ pub struct Batch<'a, Answer> {
     pub(super) answers: &'a mut Answers,
     /// Called with the index of each command before it is applied, and with `None` after the last command.
     pub(super) applying: &'a mut dyn FnMut(Option<u32>),
-    /// The notebook of a state on disk, and the state's position after this batch.
+    /// For a state on disk: the tracker of the store's metadata entries, and the state's position after this batch.
     pub(super) notebook: Option<(&'a mut Notebook, StoredPosition)>,
     /// Takes the result of each request, in order.
     pub(super) done: &'a mut dyn FnMut(Done<Answer>),
@@ -97,7 +97,7 @@ impl<T: Answer> Batch<'_, T> {
         let skipped = &self.rules.skipped;
         let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
-            // Only a state in memory may stop early, because a store would commit the partial batch.
+            // Only a state in memory may stop in the middle of a batch. A state on disk would commit the partial batch.
             if self.notebook.is_none() && self.service.is_abandoned() {
                 break;
             }
@@ -135,7 +135,7 @@ impl<T: Answer> Batch<'_, T> {
         Ok(notes.unwrap_or_default())
     }
 
-    /// The answer to a request that must not be applied.
+    /// Returns the outcome for a request that must not be applied, such as a duplicate. `None` if the request is to be applied.
     fn repeat(&mut self, once: Once, request: &Request<'_>) -> Option<Result<T, NoAnswer>> {
         let (id, fingerprint) = match once {
             Once::Numbered(numbered) => numbered,
@@ -192,7 +192,7 @@ enum Once {
     Keyed((Key, Fingerprint)),
 }
 
-/// The answer to a request that is not new.
+/// The answer to a repeated request.
 pub(super) fn repeated<T: Answer>(
     clients: &Clients,
     (id, fingerprint): Numbered,

@@ -8,7 +8,8 @@ use rsl_core_protocol::wire::Checksum;
 use super::Application;
 use super::proof::caught;
 
-/// A canary that saves fewer bytes than this is kept, because it costs little and also detects data that becomes shared later.
+/// The canary object is never dropped if its saved form is shorter than this. It then costs little memory, and can
+/// detect data that becomes shared later.
 const MIN_COSTLY_LEN: usize = 1 << 20;
 
 /// The length and the checksum of what an object saves.
@@ -49,14 +50,16 @@ impl Contents {
     }
 }
 
-/// The first object of a process, which never gets a checkpoint or a command. If it changes anyway, the objects share their state.
+/// Watches the first state object that the application's factory has created. That object never gets a checkpoint or a command, so any
+/// change in it shows that the objects share data.
 pub(super) struct Canary<A> {
     empty: Contents,
     stage: Stage<A>,
 }
 
 enum Stage<A> {
-    /// The first object is still the live state. The value is its digest, if the object may be dropped later.
+    /// The application's first state object is still the live state. The value is that object's digest, set only if the
+    /// object may be dropped later.
     Live(Option<u64>),
     Kept(A, Option<u64>),
     /// The first object was dropped, because the live state has changed without affecting it. A new object is checked in its place before
@@ -65,12 +68,13 @@ enum Stage<A> {
 }
 
 impl<A: Application> Canary<A> {
-    /// Records what the first object saves. Must be called before a second object is made.
+    /// Records the output of `save` for the application's first state object. Must be called before a second object is created.
     pub(super) fn new(first: &A) -> Canary<A> {
         Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
-    /// Inspects a new object before it loads a state. New objects can replace the first object only if they save the same contents.
+    /// Inspects a new state object before it loads a state. The canary object may be dropped later only if new objects
+    /// save the same bytes as it does.
     pub(super) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
             let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
@@ -78,7 +82,7 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Takes the object that a load has replaced, and keeps it if it is the first one.
+    /// Takes the state object that a load has replaced. If it is the process's first object, keeps it as the canary.
     pub(super) fn keep_first(&mut self, replaced: A) {
         if let Stage::Live(digest) = self.stage {
             self.stage = Stage::Kept(replaced, digest);
@@ -87,7 +91,8 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Drops a large first object once the live state, whose digest is `of_state`, has changed without affecting that object.
+    /// Drops the canary object, if it is large, once the live state has changed without affecting it. `of_state` is the
+    /// live state's digest.
     pub(super) fn see_digest(&mut self, of_state: u64) {
         if let Stage::Kept(first, digest) = &mut self.stage
             && digest.take_if(|empty| *empty != of_state).is_some()
@@ -97,13 +102,15 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Looks for shared data before a checkpoint is verified. Execution must wait meanwhile.
+    /// Checks whether the application's state objects share data, before a checkpoint is verified. Execution must be
+    /// paused during this call.
     pub(super) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
         let is_empty = match &self.stage {
             Stage::Live(_) => true,
             Stage::Kept(first, _) => self.empty.are_those_of(first),
             Stage::Ended => {
-                // A constructor may clear the data that it shares, and would then look empty.
+                // A constructor may clear shared data, so that the new object looks empty. Comparing the live state's
+                // digest before and after detects that.
                 let digest = || caught(|| live.digest()).ok();
                 let before = digest();
                 let is_empty = caught(|| Ok(self.empty.are_those_of(&create()))).unwrap_or(true);

@@ -18,14 +18,14 @@ pub(super) const MAX_CLIENTS: usize = 10_000;
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 /// The maximum number of forgotten clients whose last request number is kept.
 const MAX_FORGOTTEN: usize = 1_000_000;
-/// The length field of an unknown answer in a checkpoint.
+/// This value in a checkpoint's length field means that the answer is unknown.
 const UNKNOWN_ANSWER: u64 = u64::MAX;
-/// The length field that marks the record of an idempotency key in the notes of a store.
+/// This value in the length field marks the record of an idempotency key in a store's metadata.
 const KEY_RECORD: u64 = u64::MAX - 1;
 
 /// The first bytes of a checkpoint while no client is forgotten. Every release reads it.
 const MAGIC: &[u8; 8] = b"RSLAPP01";
-/// Replaces `MAGIC` when the forgotten clients follow the remembered ones.
+/// Replaces `MAGIC` in a checkpoint that lists the evicted clients after the remembered clients.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
 /// Begins the section with the time and `Clients::earlier`, if the set has either. It precedes `MAGIC` or `MAGIC_FORGOTTEN`.
 const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
@@ -58,21 +58,22 @@ pub struct Clients {
     by_use: BTreeMap<u64, u64>,
     requests: u64,
     answer_bytes: usize,
-    /// The answers of clients with a lower `used` are dropped or empty.
+    /// No answer bytes are kept for clients whose `used` is below this value.
     answers_from: u64,
     forgotten: Forgotten,
-    /// The clients that were forgotten before the first `Kind::Checked` request. A member that has loaded the checkpoint of an earlier
-    /// release knows fewer of them, so they must not decide whether a request in the log is executed.
+    /// The clients that were evicted before the first `Kind::Checked` request. This record must not decide whether a logged request is
+    /// executed, because it is incomplete at a member that has loaded an earlier release's checkpoint.
     earlier: Option<Forgotten>,
     pub(super) keys: Keys,
 }
 
-/// An upper bound of the numbers that each forgotten client has used.
+/// For each evicted client, an upper bound of the request numbers that it has used.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Forgotten {
-    /// The last number of each client, if it is above `floor`.
+    /// The last request number of each evicted client, if that number is above `floor`.
     last: BTreeMap<u64, u64>,
-    /// The bound for all other clients. It applies to new clients too, because they look like forgotten ones.
+    /// The highest request number that a client not in `last` may have used. It also applies to new clients, which
+    /// cannot be told from evicted clients.
     floor: Option<u64>,
 }
 
@@ -86,7 +87,7 @@ impl Forgotten {
             self.last.insert(client, number);
         }
         if self.last.len() > MAX_FORGOTTEN {
-            // Dropping the half with the lower numbers keeps the floor low, and this step rare.
+            // Drop the half of the clients with the lowest request numbers. That keeps `floor` low, and makes this clean-up rare.
             let mut numbers: Vec<u64> = self.last.values().copied().collect();
             let floor = *numbers.select_nth_unstable(MAX_FORGOTTEN / 2).1;
             self.last.retain(|_, number| *number > floor);
@@ -157,14 +158,15 @@ impl Clients {
         self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
     }
 
-    /// Reads one record. If the previous record has the same client and number, it held the fingerprint instead of an answer.
+    /// Reads one client record. If two consecutive records have the same client and number, the first holds the
+    /// fingerprint, and the second the answer.
     pub(super) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let (client, number, length) =
             (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
         if length == KEY_RECORD {
             return self.read_key([client, number], from);
         }
-        // The answer may be above the limit.
+        // A stored answer may exceed `MAX_ANSWER_BYTES`. One extra byte is enough to show that.
         let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
         let fingerprint = match self.find(client, number) {
             Known::Answered(Some(earlier)) => earlier.try_into().ok().map(u64::from_le_bytes).map(Into::into),
@@ -196,15 +198,15 @@ impl Clients {
         self.forgotten.up_to(client).max(earlier).filter(|_| !self.clients.contains_key(&client))
     }
 
-    /// Starts the record of forgotten clients that is the same at all members. Returns false if it has started before.
+    /// Starts tracking evicted clients in a way that is identical at all members. Returns false if that tracking has already started.
     pub(super) fn begin_checking(&mut self) -> bool {
         let is_first = self.earlier.is_none();
         self.earlier.get_or_insert_with(|| std::mem::take(&mut self.forgotten));
         is_first
     }
 
-    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but only for clients forgotten since `begin_checking`. It decides whether a request
-    /// is executed, even the leader's own: requests of other members can evict a client after the leader's check.
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but only for clients evicted since `begin_checking`. Execution checks even the
+    /// leader's own requests against this bound, because other members' requests can evict a client after the leader's check.
     pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
     }
@@ -250,7 +252,8 @@ impl Clients {
         }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
-        // No release reads more records than `MAX_CLIENTS`, so the oldest fingerprints may have to be left out.
+        // No release reads more than `MAX_CLIENTS` records, and each fingerprint takes a record of its own. So the oldest fingerprints may
+        // have to be left out.
         let fingerprints = self.clients.values().filter(|known| known.fingerprint.is_some()).count();
         let mut left_out = (self.clients.len() + fingerprints).saturating_sub(MAX_CLIENTS);
         into.write_u64::<LE>((self.clients.len() + fingerprints - left_out) as u64)?;
@@ -296,7 +299,7 @@ impl Clients {
     }
 }
 
-/// Writes the fingerprint as a separate record before the answer's. An earlier release lets the second record replace the first.
+/// Writes two records: first the fingerprint, then the answer. An earlier release simply overwrites the first record with the second.
 pub(super) fn write_records(
     id: RequestId,
     fingerprint: Option<u64>,
@@ -311,7 +314,7 @@ pub(super) fn write_records(
     Ok(())
 }
 
-/// Writes the record of a key that was applied in a batch with this `time`, for the notes of a store.
+/// Encodes an idempotency key for the metadata in a store. `time` is the time of the batch that applied the key's request.
 pub(super) fn write_key(
     (Key { hash: [first, second], retention, memory, .. }, fingerprint): (Key, u64),
     time: Time,

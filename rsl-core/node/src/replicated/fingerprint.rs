@@ -5,29 +5,29 @@ use rsl_core_protocol::wire::checksum;
 /// JSON that is nested deeper than this is treated as plain bytes.
 const MAX_DEPTH: usize = 128;
 
-/// The hashes of a command. Comparing them may miss a difference, and never invents one.
+/// The hashes of a command. A comparison may miss a difference between two commands, but never reports a false difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The only hash that checkpoints and stores have room for.
+    /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields.
     pub(super) stored: u64,
     /// A hash that is the same for all encodings of the command. `None` if the fingerprint was loaded from a saved state.
     loose: Option<u32>,
     fields: Fields,
-    /// An equal command may have another stored hash: a list may be a set, or a later build may have added an empty field.
+    /// An equal command may have a different `stored` hash, because a JSON array may be unordered, or a later build may add an empty field.
     has_other_forms: bool,
 }
 
 /// A summary of the fields in the JSON of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Fields {
-    /// One bit for each name.
+    /// A bit set: each field name sets one bit, chosen by its hash.
     names: u64,
-    /// One bit for each text, number or word that is not empty, together with its name.
+    /// A bit set: each non-empty string, number or literal sets one bit, chosen by a hash of the value and its field name.
     values: u64,
 }
 
 impl Fields {
-    /// Whether a build with more fields may have written the same command as `other`.
+    /// Whether `other` may be the same command as `self`, written by a build that has additional fields.
     const fn is_part_of(self, other: Fields) -> bool {
         self.names != 0
             && self.names != other.names
@@ -50,7 +50,8 @@ impl Fingerprint {
     /// The fingerprint of JSON, or else of plain bytes.
     pub fn of(command: &[u8]) -> Fingerprint {
         let stored = fingerprint(command);
-        // An encoded option has this byte before its value. The stored hash then depends on the order of all bytes.
+        // An encoded `Option` has the byte 1 before its value. The stored hash treats such a command as plain bytes, so
+        // field order affects it.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
         match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
             Some((loose, fields, has_other_forms)) => Fingerprint {
@@ -75,7 +76,7 @@ impl Fingerprint {
     }
 }
 
-/// The defaults of the usual types in Rust and .NET.
+/// The JSON forms of the default values of common Rust and .NET types.
 const EMPTY: [&str; 10] = [
     "null",
     "false",
@@ -144,7 +145,7 @@ fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
     }
 }
 
-/// The length of the text, number or word at the beginning.
+/// The length of the string, number or literal at the start of `json`.
 fn token_length(json: &[u8]) -> Option<usize> {
     let Some(text) = json.strip_prefix(b"\"") else {
         return json.iter().position(|byte| b",:]} \t\r\n".contains(byte)).filter(|length| *length > 0);
@@ -172,7 +173,7 @@ const fn mix(hash: u64, more: u64) -> u64 {
 
 /// Hashes JSON. `None` unless the brackets and quotes match.
 fn of_json(json: &[u8]) -> Option<u64> {
-    // For each open object: the hash before it, and the sum of its members so far. An array has neither.
+    // For each open JSON object: the hash of the input before the object, and the sum of its fields' hashes so far. `None` for an array.
     let mut open: Vec<Option<(u64, u64)>> = Vec::new();
     let (mut hash, mut is_text, mut is_escaped) = (0, false, false);
     for &byte in json {

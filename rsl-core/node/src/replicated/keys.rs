@@ -12,7 +12,7 @@ use super::clients::{read_bytes, write_bytes};
 use super::request::{Key, Time};
 use super::{Fingerprint, NoAnswer};
 
-/// The bytes that each key counts against the memory limit in a request. Half of that limit is for the answers.
+/// The number of bytes that each key counts against `Key::memory`. Half of that limit is reserved for the answers.
 pub const KEY_COST: u64 = 256;
 
 type Hash = [u64; 2];
@@ -20,11 +20,11 @@ type Hash = [u64; 2];
 type Expiry = (u64, Hash);
 
 impl Key {
-    /// The key for a request whose time, `written`, may come from a slow clock. The request counts as written at `latest`, the latest time
-    /// that may be right. The set has reached the time `of_set`.
+    /// Adjusts the key of a request whose timestamp, `written`, may come from a slow clock. The request counts as written at `latest`, the
+    /// latest plausible time. `of_set` is the time of the set.
     ///
-    /// Every release measures a retention from the time of the set, which leaps forward when a majority of right clocks is back. So the
-    /// retention grows by as much as the time of the set may be behind.
+    /// Every release measures retention by the time of the set, which jumps forward when a majority has correct clocks again. So the
+    /// retention is extended by the amount that the time of the set may be behind.
     pub(super) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
         let start = of_set.min(latest).max(written);
         Key {

@@ -1,4 +1,4 @@
-//! An application with its clients and its time: execution, loading and saving.
+//! The `Core`, which executes, loads and saves an application, together with its table of clients and its time.
 
 use std::any::Any;
 use std::io::{self, Read, Write};
@@ -72,7 +72,7 @@ pub struct Core<A> {
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
     objects: Objects,
     canary: Mutex<Option<Canary<A>>>,
-    /// The factory has changed the live state.
+    /// Creating a new object with the application's factory has modified the live state.
     is_cleared: AtomicBool,
     pub(super) traits: Traits,
     /// The highest version of the set that this member's state has ever had.
@@ -167,7 +167,7 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// The part of [`execute`](Self::execute) before the digest. The simulator lets time pass between the two.
+    /// The first part of [`execute`](Self::execute), without the digest. The simulator lets time pass between this part and the digest.
     ///
     /// # Errors
     /// Like `execute`.
@@ -193,7 +193,8 @@ impl<A: Application> Core<A> {
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
         state.is_torn = true;
-        // A failure ends the term, because `clients` may hold answers of a failed transaction, which a leader would give to repeats.
+        // A failure ends this member's term as leader. `clients` may then hold answers from a failed transaction, and a leader would return
+        // them for repeated requests.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
             if head.time < state.time {
                 self.clients.write().keys.turn_back(state.time.0 - head.time.0);
@@ -253,7 +254,7 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Passes a batch to the application. If a command fails, both the error and a note in the directory name it [V7-52].
+    /// Passes a batch to the application. If a command fails, the error and the execution file both name that command [V7-52].
     fn apply(
         &self,
         state: &mut State<A>,
@@ -263,7 +264,7 @@ impl<A: Application> Core<A> {
     ) -> Result<(), Ended> {
         let (decree, mut unfinished) = (vote.decree(), None);
         let is_traced = service.execution_record.begin(decree);
-        // No command is to blame for a failure before the first command.
+        // If the application fails before the first command, no command is recorded as unfinished.
         let mut applying = |index: Option<u32>| {
             unfinished =
                 Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
@@ -460,7 +461,7 @@ impl<A: Application> Core<A> {
         }
     }
 
-    /// Records what the first object saves, before any other object is made. See `Canary`.
+    /// Creates the `Canary` from the application's first state object, before any other object exists.
     fn keep_witness(&self) {
         if self.objects == Objects::OneAtATime {
             return;
@@ -514,8 +515,8 @@ impl<A: Application> Core<A> {
         if self.is_cleared.load(Ordering::Relaxed) { Err(io::Error::other(CLEARED)) } else { Ok(()) }
     }
 
-    /// Whether the member must stop after a failed load. A store that cannot be opened leaves nothing else to try. Nor does a version that
-    /// is too new, because a replay from an older checkpoint reaches the same version.
+    /// Whether the member must stop after a failed load. It must if its store cannot be opened. It also must if the state's version is too
+    /// new for this build, because a replay from an older checkpoint would reach the same version.
     pub fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
         TooOld::is(error) || (self.is_on_disk() && !had_saved_state)
     }
@@ -551,8 +552,8 @@ impl<A: Application> Core<A> {
     }
 }
 
-/// Compares the state with the digests that a decree records. The comparison precedes the batch, so that a store gets its result in the
-/// same transaction as the record's position [V7-58].
+/// Compares the state with the digests recorded in this decree. Runs before the batch is applied, so that a store saves the result in the
+/// same transaction as the decree's position [V7-58].
 fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
     let applied = &mut *service.applied.lock();
     for kind in vote.request_slices().take_while(|_| head.has_records).filter_map(Kind::about_the_past) {

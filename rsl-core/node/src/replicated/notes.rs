@@ -19,9 +19,10 @@ use crate::shared::StoredVerdict;
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead of serving it [V7-58].
 const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
-/// The length of note 0 without the `StoredVerdict` at its end.
+/// The length of note 0, the header entry in the store, without the `StoredVerdict` at its end.
 const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
-/// Note 1 is rewritten when there are this many notes, or when the later notes exceed it by `MAX_EXCESS_BYTES`.
+/// Note 1 (the full table of clients) is rewritten when the store has `MAX_NOTES` notes, or when the later, incremental notes exceed its
+/// size by `MAX_EXCESS_BYTES`.
 const MAX_NOTES: u32 = 4096;
 const MAX_EXCESS_BYTES: usize = 64 << 10;
 
@@ -39,15 +40,15 @@ impl IntoIterator for Notes {
     }
 }
 
-/// Reads a note from the application's store.
+/// Reads one of the library's metadata entries (notes) from the application's store.
 pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 
 /// Tracks which of the library's metadata entries (notes) the store has.
 #[derive(Debug, Default)]
 pub struct Notebook {
-    /// The highest key of a note that is still valid.
+    /// The highest key among the valid metadata entries in the store.
     last: u32,
-    /// The lengths of note 1, and of all later ones.
+    /// The size of the full table of clients in the store (note 1), and the total size of the incremental notes after it.
     base: usize,
     later: usize,
     /// The answers of the present batch.
@@ -56,7 +57,7 @@ pub struct Notebook {
     pub(super) verdict: StoredVerdict,
 }
 
-/// The fields of note 0.
+/// Reads note 0, the header entry in the store: the position, the time, and the highest valid key.
 pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
     let Some(head) = note(0)? else { return Ok(Default::default()) };
     let mut head =
@@ -68,11 +69,11 @@ fn unreadable_head() -> io::Error {
     io::Error::other("note 0 is damaged, or of a later release")
 }
 
-/// Reads the `StoredVerdict` at the end of note 0. Earlier releases do not write that part.
+/// Reads the `StoredVerdict` at the end of note 0, the header entry in the store. Earlier releases do not write that part.
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     let (applied_by, record) =
         head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
-    // The length of a record is a multiple of four bytes. One extra byte means that the state has contradicted the record.
+    // A `DigestRecord` is a multiple of four bytes long. One extra byte means that the state did not match that digest.
     let (record, mark) = record.split_at(record.len() & !3);
     let (record, is_certain) = (DigestRecord::decode(record), head.starts_with(CONTRADICTED));
     let is_contradicted = is_certain || !mark.is_empty();
@@ -82,14 +83,15 @@ fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     Ok(StoredVerdict { applied_by: u32::from_le_bytes(*applied_by), record, is_contradicted, is_certain })
 }
 
-/// The position of a store. An empty store has no notes, whereas a note 0 of zeroes marks an unfinished load.
+/// Reads the position of a store from its metadata entries (notes). An empty store has no notes, and an all-zero note 0
+/// marks an unfinished load.
 pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
     let head = read_head(note)?;
     Ok(if head == Default::default() && note(0)?.is_some() { StoredPosition::LOADING } else { head.0 })
 }
 
 impl Notebook {
-    /// Reads all notes of a store.
+    /// Reads all of the library's metadata entries (notes) from a store.
     pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
         let (_, time, last) = read_head(note)?;
         let verdict = read_verdict(&note(0)?.unwrap_or_default())?;
@@ -119,12 +121,12 @@ impl Notebook {
         write_key(key, time, answer, &mut self.answers).expect("memory takes it");
     }
 
-    /// Makes the next notes rewrite note 1, because the rules have changed, or the clients have changed other than by an answer.
+    /// Forces the next write to store the rules and all clients in full (note 1). Needed after any change other than a new answer.
     pub(super) const fn rewrite(&mut self) {
         self.is_outdated = true;
     }
 
-    /// The notes that bring the store to this state.
+    /// The metadata entries that must be written to bring the store up to date.
     pub(super) fn notes(
         &mut self,
         position: StoredPosition,
@@ -133,7 +135,7 @@ impl Notebook {
         clients: &Clients,
     ) -> Notes {
         let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
-        // Many idempotency keys make note 1 long, and a long note must not be rewritten every few batches.
+        // With many idempotency keys, the full table (note 1) is large. So more incremental notes are allowed before it is rewritten.
         let has_many = self.last >= MAX_NOTES && self.last as usize >= self.base / 1024;
         let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + MAX_EXCESS_BYTES;
         if self.is_outdated || (is_full && !answers.is_empty()) {

@@ -16,7 +16,7 @@ pub enum Objects {
     OneAtATime,
     /// The factory captures data, which all objects may share.
     MayShare,
-    /// The factory captures nothing.
+    /// The factory closure captures no data that the objects could share.
     Separate,
 }
 

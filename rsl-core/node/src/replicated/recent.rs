@@ -48,7 +48,7 @@ impl AppliedDecree {
         Position::after(self.vote.decree())
     }
 
-    /// The requests with their indexes, from the last stored offset before `index` on.
+    /// Iterates over the requests and their indexes, starting at the nearest cached offset before `index`.
     fn requests_near(&self, index: usize) -> impl Iterator<Item = (u32, &[u8])> {
         let find_offsets = || {
             let starts = self
@@ -63,7 +63,7 @@ impl AppliedDecree {
         (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, len))
     }
 
-    /// The commands that the application got at `from` and later. An alarm is returned without a command.
+    /// The applied commands from position `from` on. A request that only carries a time is returned with `None`.
     pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
         let first = if from.decree < self.vote.decree() { 0 } else { from.index as usize };
         self.requests_near(first).filter_map(move |(index, request)| {

@@ -1,5 +1,5 @@
-//! The requests of a `Replicated` in the log: a kind, a time if the kind says so, a client and a number for the
-//! numbered kinds, and the command.
+//! The log format of a `Replicated` request: a kind byte, an optional timestamp, a client id and request number if the
+//! kind has them, and the command.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,18 +18,19 @@ const CHECKED: u8 = 4;
 const VERSION: u8 = 5;
 const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
-/// An alarm with one of these two markers in place of a command asks for a digest. An earlier release treats it as a plain alarm.
+/// A request of kind `ALARM` with one of these markers in place of a command asks for a digest. An earlier release
+/// treats it as a plain alarm.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
-/// An alarm with this prefix and a position orders a skip.
+/// A request of kind `ALARM` that holds this prefix and a position orders the members to skip the command at that position.
 const SKIP: &[u8] = b"RSLSKIP!";
-/// An alarm with this prefix records a digest. Release 1.1.0 treats the long form of a record as a plain alarm.
+/// A request of kind `ALARM` with this prefix records a digest. Release 1.1.0 treats the long form of such a record as a plain alarm.
 const DIGEST: &[u8] = b"RSLAGREE";
-/// An alarm with this prefix and a decree says that the commands up to that decree are readable.
+/// A request of kind `ALARM` with this prefix and a decree says that the commands up to that decree need no check for unknown fields.
 const READABLE: &[u8] = b"RSLKNOWN";
-/// Ends a command that has to be checked for unknown fields [V7-53].
+/// A command that ends with this byte must be checked for unknown fields [V7-53].
 const SEAL: u8 = b' ';
-/// Added to the kind of a request with a time.
+/// This bit is set in a request's kind byte if a timestamp follows that byte.
 const TIMED: u8 = 0x80;
 
 /// A request that can be repeated without being executed twice.
@@ -49,11 +50,10 @@ pub struct Key {
     pub hash: [u64; 2],
     /// For how many microseconds the set keeps the key.
     pub retention: u64,
-    /// The bytes that all keys may take with their answers.
+    /// The memory limit, in bytes, for all idempotency keys and their answers.
     pub memory: u64,
-    /// By how many microseconds the clock of the table of keys was ahead of the request's time, as far as the writer knew.
-    /// That clock is ahead after an operator has set the time back, and while requests get the time of a slow clock. The age
-    /// of the request depends on this value.
+    /// How many microseconds the key table's clock was ahead of the request's timestamp, as far as the submitter knew. Needed to compute
+    /// the request's age. The table's clock is ahead after an operator has set the time back, and while timestamps come from a slow clock.
     pub turned_back: u64,
 }
 
@@ -84,7 +84,7 @@ impl Time {
     }
 }
 
-/// How the tools, which know neither requests nor states, read and write times.
+/// The functions with which the tools read and write timestamps, without knowing the formats of requests and states.
 pub const TIMEKEEPING: Timekeeping = Timekeeping {
     of_state: |state| super::load_head(state).ok().map(|(_, _, time)| time.0),
     after: |time, vote| Time(time).after(vote).0,
@@ -97,9 +97,9 @@ pub const TIMEKEEPING: Timekeeping = Timekeeping {
 pub enum Kind {
     /// A command that is applied as often as it is in the log.
     Command,
-    /// A command that is applied once. The leader keeps it out of the log if the client was forgotten.
+    /// A command that is applied at most once. The leader does not propose it if the client's record was evicted.
     Numbered(RequestId),
-    /// Like `Numbered`, but from any member. Execution decides whether the client was forgotten.
+    /// Like `Numbered`, but any member may submit it. Whether the client's record was evicted is checked during execution.
     Checked(RequestId),
     /// A command that is applied once within the retention of its key. It always has a time.
     Keyed(Key),
@@ -130,12 +130,12 @@ pub(super) struct Head {
     pub(super) time: Time,
     /// The highest version that the requests name.
     pub(super) version: u32,
-    /// `Some` if a request asks for a digest, with whether that digest is demanded.
+    /// `Some` if a request asks for a digest. The value is true if no member may skip that digest to save time.
     pub(super) check: Option<bool>,
-    /// Whether any request is a record about earlier decrees, and whether all are.
+    /// Whether any of the requests, and whether all of them, only record something about earlier decrees, such as a digest.
     pub(super) has_records: bool,
     pub(super) only_records: bool,
-    /// A command asks to be checked for unknown fields.
+    /// At least one command is marked for the check for unknown fields.
     pub(super) is_sealed: bool,
 }
 

@@ -8,7 +8,8 @@ use rsl_core_storage::SAVED_BY;
 
 use super::{Clients, Position, Time};
 
-/// Precedes the clients in a checkpoint. Default rules are left out, so that earlier releases can read the checkpoint.
+/// Begins the checkpoint section with the rules, which precedes the clients. Default rules are left out, so that
+/// earlier releases can read the checkpoint.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
 
 /// The part of the replicated state, outside the application, that decides how commands are applied.
@@ -43,7 +44,8 @@ impl Rules {
         self.save(into)
     }
 
-    /// Reads the rules at the beginning of a checkpoint for a build of this version. Also returns a reader for the rest of the checkpoint.
+    /// Reads the `Rules` at the start of a checkpoint, and also returns a reader for the rest. `build` is this build's
+    /// version of the service.
     fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, impl Read)> {
         let (mut first, mut rules, mut saved_by) = (vec![0; MAGIC.len()], Rules::default(), 0);
         from.read_exact(&mut first)?;

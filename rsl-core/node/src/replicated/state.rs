@@ -33,7 +33,7 @@ pub struct State<A> {
     fingerprint: fn(&[u8]) -> Fingerprint,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
-    /// The notebook of a state on disk, and the time of its last sync.
+    /// For a state on disk: the tracker of the store's metadata entries, and the time of the last sync.
     notebook: Option<(Notebook, Instant)>,
 }
 
@@ -61,7 +61,7 @@ impl<A: Application> State<A> {
         self.is_torn
     }
 
-    /// Identifies the start of the replica that has loaded this state. Until the next restart, the state only advances.
+    /// A number that changes whenever the replica restarts. While it stays the same, the state only advances.
     pub const fn run(&self) -> u64 {
         self.run
     }
@@ -76,7 +76,7 @@ impl<A: Application> State<A> {
         self.decree
     }
 
-    /// Where a stream of the commands after this state begins.
+    /// The first log position that this state does not contain. A stream of later commands starts here.
     pub const fn next_position(&self) -> Position {
         Position::after(self.decree)
     }
@@ -91,10 +91,10 @@ impl<A: Application> State<A> {
         &self.rules
     }
 
-    /// Adopts the time, the version and the skips of a decree, before its batch is applied.
+    /// Applies a decree's time, version and skipped commands to the state, before the decree's batch is applied.
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
         if head.time < self.time {
-            // A reset of the time shifts the clock of the idempotency keys, which note 1 stores.
+            // Resetting the time shifts the clock of the idempotency keys, so the stored table of keys (note 1) must be rewritten.
             self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
         }
         (self.decree, self.time) = (decree, head.time);
@@ -136,7 +136,7 @@ impl<A: Application> State<A> {
         })
     }
 
-    /// How a state on disk has compared with the digests in the log. The next batch stores this value.
+    /// The result of comparing a state on disk with the digests in the log. The next batch writes this result to the store.
     pub(super) fn stored_verdict(&mut self) -> Option<&mut StoredVerdict> {
         self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
     }
@@ -183,7 +183,7 @@ impl<A: Application> State<A> {
         self.decree = position.decree;
         if let Some(from) = from {
             (self.rules, clients, self.time) = load_head_as(own_version, from)?;
-            // A crash during the load leaves a partial state, which `read_position` recognizes by these notes.
+            // Mark the store as loading first, so that `read_position` recognizes the partial state if the load crashes.
             let mut notebook = Notebook::default();
             let loading =
                 notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);

@@ -1,4 +1,5 @@
-//! The streams of an application's `save` and `load`. They fail when the replica ends, so that the end does not wait for a whole state.
+//! The streams of an application's `save` and `load`. They fail when the replica ends, so that a shutdown does not wait
+//! for a whole save or load.
 //!
 //! An application may swallow the error of a stream, as a `BufWriter` does when it is dropped. The call has failed all the same.
 
@@ -54,23 +55,23 @@ impl<T: Write> Write for Watched<'_, T> {
     }
 }
 
-/// What a save needs from the running replica that has loaded the state.
+/// The parts of the running replica that are needed to save the state.
 #[derive(Clone, Default)]
 pub(super) struct Saver {
     pub(super) service: Arc<ServiceState>,
-    /// False for a state on disk, whose checkpoints do not depend on the application's `save`.
+    /// Whether checkpoints are written by the application's `save`. False for a state on disk.
     pub(super) makes_checkpoints: bool,
 }
 
 impl Saver {
-    /// Lets a caller that waits for a checkpoint fail with the application's error.
+    /// Records the result of the application's `save`, so that a caller waiting for a checkpoint gets the error.
     pub(super) fn note(&self, error: Option<&io::Error>) {
         if self.makes_checkpoints {
             *self.service.failed_save.lock() = error.map(|error| format!("`save` fails: {error}"));
         }
     }
 
-    /// Calls the application's `save`, and [notes](Self::note) its outcome unless the stream has failed.
+    /// Calls the application's `save`, and [records](Self::note) the result unless the stream itself has failed.
     pub(super) fn save(
         &self,
         into: &mut dyn Write,

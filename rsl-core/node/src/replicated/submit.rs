@@ -14,11 +14,12 @@ use crate::{Refused, ServiceState};
 /// callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
 
-/// One period of leadership of this member. A call that is polled late may find the member leading again, so it compares terms.
+/// Identifies one period of this member's leadership. A pending call compares terms, because the member may have lost and regained
+/// leadership before the call is polled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term(u64);
 
-/// The role of this member, as far as execution has reached.
+/// This member's leadership status, as seen by the execution thread.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     is_recovered: AtomicBool,
@@ -36,11 +37,11 @@ pub enum TooEarly {
         /// No reachable member is known to lack the needed version, so waiting may help.
         may_rise: bool,
     },
-    /// The command needs a time, and this member has not heard the clocks of a majority.
+    /// The command needs a timestamp, and this member has not received the clock readings of a majority.
     Clocks,
     /// The command has an idempotency key, and some member may be unable to read keys.
     Keys {
-        /// No member is known to be unable to read keys, so waiting may help.
+        /// Waiting may help, because no member is known to lack support for idempotency keys.
         may_come: bool,
     },
 }
@@ -52,7 +53,7 @@ pub enum Submission<Answer, Call> {
     NotLeader,
     /// The member has not yet executed the requests of earlier leaders. Try again when it has, or when its term has ended.
     Recovering,
-    /// The request is not new, and stays out of the log.
+    /// The request is a duplicate, or may be one, so it is not added to the log.
     Known(Result<Answer, NoAnswer>),
     /// The request was submitted, with this result.
     Submitted(Call),
@@ -132,13 +133,13 @@ impl<A: Application> Core<A> {
         super::state::fingerprint_of::<A>(self.traits)(command)
     }
 
-    /// Calls `submit` if a request of [`Kind::Numbered`], given with its [`fingerprint`](Self::fingerprint), may enter the log. The caller holds
-    /// one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the core
-    /// is still in an earlier term then.
+    /// Calls `submit` if a request of [`Kind::Numbered`], given with its [`fingerprint`](Self::fingerprint), may enter the log. The caller
+    /// holds one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the
+    /// core is still in an earlier term then.
     ///
-    /// Every release executes the repeat of a forgotten client once it is in the log, so the leader must keep it out. Either the first copy
-    /// was executed here, and `clients` shows that, or it is a pending request of this leader and holds a slot. In the second case there
-    /// are too few slots for the client to be forgotten before the repeat is executed.
+    /// Every release executes an evicted client's repeated request if it reaches the log, so the leader must not propose it. Either the
+    /// first copy was executed here, and `clients` shows that, or it is a pending request of this leader and holds a slot. In the second
+    /// case there are too few slots for the client to be forgotten before the repeat is executed.
     pub fn submit_numbered<Call>(
         &self,
         (id, fingerprint): (RequestId, Fingerprint),
@@ -161,8 +162,8 @@ impl<A: Application> Core<A> {
     /// Begins a write that any member may forward to the leader, and that may take up to `timeout`.
     ///
     /// # Errors
-    /// When the client is forgotten. Execution alone cannot decide that, because the members need not agree on the clients that were
-    /// forgotten before the first request of [`Kind::Checked`].
+    /// When the client's record was evicted. That must be checked here as well as in execution, because the members may disagree on which
+    /// clients were evicted before the first request of [`Kind::Checked`].
     pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
         if let Kind::Checked(id) = kind {
             forgotten(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)?;
@@ -190,7 +191,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// What the reason of an abort says about its request.
+    /// Converts the reason why a request was aborted into a `Failure`.
     #[must_use]
     pub const fn of_abort(why: Refused) -> Failure {
         match why {

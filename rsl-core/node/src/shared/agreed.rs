@@ -30,8 +30,8 @@ pub enum Basis {
     /// A majority of the voters has this digest, and no running voter with an older build has a different digest.
     #[default]
     Majority,
-    /// A voter with this version has this digest, and a newer build has a different digest. That decides nothing, but the
-    /// newer builds wait.
+    /// A voter running this version of the service has this digest, and a newer build has a different digest. Neither is declared correct,
+    /// but members with newer builds wait.
     OlderBuild(u32),
     /// This is the digest of the member that an operator has chosen.
     Operator,
@@ -53,7 +53,7 @@ pub struct DigestRecord {
 }
 
 impl DigestRecord {
-    /// The length of the bytes that release 1.1.0 reads. They hold a majority's digest of scheme 0.
+    /// The length of the short form of a record, which release 1.1.0 can read. That form holds a majority's digest with scheme 0.
     const SHORT: usize = 20;
 
     pub(crate) fn encode(self) -> Vec<u8> {
@@ -94,12 +94,13 @@ pub(crate) struct Verdict {
     pub(crate) stops: bool,
 }
 
-/// How a state on disk has compared with the digests in the log. A state in memory gets the same result again by replaying its log.
+/// The stored result of comparing a state on disk with the digests in the log. A state in memory needs none, because replaying the log
+/// repeats the comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredVerdict {
     /// See [`Agreement::applied_by`]. 0 unless that version is above the version of the set.
     pub(crate) applied_by: u32,
-    /// The digest that the state has contradicted, or else a digest that no later batch has outdated.
+    /// The digest that the state has failed to match. Without a mismatch, a digest that is still valid because no batch has followed it.
     pub(crate) record: Option<DigestRecord>,
     pub(crate) is_contradicted: bool,
     /// See [`Agreement::is_certain`].
@@ -109,31 +110,31 @@ pub(crate) struct StoredVerdict {
 /// How the state compares with the digests in the log since it was loaded.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
-    /// `None` if the application has no digest.
+    /// How this build computes its digest. `None` if the application has no digest.
     pub(crate) kind: Option<DigestKind>,
     /// The decree of the newest digest whose record was executed, whether or not this build must reproduce that digest.
     executed: Decree,
-    /// The newest digest from a majority or an operator, and a later digest with which an older build objects. Execution may not have
-    /// reached their decrees yet.
+    /// `expected` is the newest digest from a majority or an operator. `objection` is a later digest from an older build that disagrees
+    /// with a newer build. Execution may not have reached either decree yet.
     expected: Option<DigestRecord>,
     objection: Option<DigestRecord>,
-    /// The decree of the newest digest that was expected at startup. The replay takes no digests before that decree.
+    /// The decree of the newest digest that was found in the log at startup. The replay takes no digests before that decree.
     at_start: Decree,
     /// The last record with which the state was compared.
     compared: Option<DigestRecord>,
-    /// The newest decree at which the state has matched a digest from a majority or an operator, or did not have to match that digest.
+    /// The decree of the newest digest from a majority or an operator that the state has matched, or was exempt from matching.
     pub(crate) reproduced: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,
     /// The build had matched an earlier digest before it contradicted a later one. So the fault is in the state, not in the
     /// digest function.
     is_certain: bool,
-    /// The contradiction was stored before the last restart, and the digest function of that time may have caused it.
+    /// The digest mismatch was stored before the last restart, so an earlier digest function may have caused it.
     is_inherited: bool,
-    /// The newest version that has applied commands since the state last matched a digest. A store keeps this value through a rollback, so
-    /// that the mistakes of the withdrawn build are not blamed on an older build.
+    /// The newest version of the service that has applied commands since the state last matched a digest. A store keeps this value across a
+    /// rollback, so that the newer build's mistakes are not blamed on the older build.
     pub(crate) applied_by: u32,
-    /// An operator has said that this state is right, so a contradicted digest is ignored meanwhile.
+    /// An operator has chosen this state as correct. While that choice lasts, a mismatch with a recorded digest is ignored.
     pub(crate) is_chosen: bool,
     /// An operator has chosen the state after this decree. A replay might not reproduce that state, so the state needs a checkpoint.
     pub(crate) to_save: Decree,
@@ -157,26 +158,29 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
-    /// The newest digest from a majority or an operator, if it was recorded after the start, and its decree is not after `now`.
+    /// The newest digest from a majority or an operator, if it was recorded since startup and its decree is at most `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
         self.expected
             .filter(|record| self.at_start < record.decree && record.decree <= now)
             .map(|record| record.digest)
     }
 
-    /// Whether an older build has objected, and nothing has been decided since.
+    /// Whether an older build has recorded a digest that differs from a newer build's, and neither a majority nor an
+    /// operator has settled that yet.
     pub(crate) const fn is_disputed(&self) -> bool {
         self.objection.is_some()
     }
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         let record = self.contradicted.filter(|_| !self.is_chosen)?;
-        // Only a newer build waits. An older build stops, because its store was then written by a build that the operator has withdrawn.
+        // A member only waits, instead of stopping, if its build is newer than the one that computed the digest. Otherwise its store was
+        // written by a build that the operator has rolled back.
         let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
         Some(Verdict { record, stops: !waits })
     }
 
-    /// Notes a record of the log. The state may not have reached its decree yet. Of two records for one decree, the first counts.
+    /// Registers a digest record from the log, whose decree the state may not have reached yet. If a decree has two
+    /// records, the first counts.
     pub(crate) fn expect(&mut self, record: DigestRecord) {
         if record.decree <= self.newest_expected() || !self.is_bound_by(record) {
             return;
@@ -242,7 +246,7 @@ impl Agreement {
             }
             (Basis::OlderBuild(_), _) => {}
             (basis, false) => {
-                // The first contradiction shows best where the difference began.
+                // Keep the first mismatch, because it is closest to where the state diverged.
                 if basis == Basis::Operator || self.contradicted.is_none_or(|first| first.basis != basis) {
                     self.contradicted = Some(record);
                 }
@@ -261,7 +265,7 @@ impl Agreement {
         }
     }
 
-    /// What a store has to keep with each batch.
+    /// The digest comparison result that a state on disk must store with each batch.
     pub(crate) fn to_store(&self, set_version: u32) -> StoredVerdict {
         StoredVerdict {
             applied_by: if self.applied_by > set_version { self.applied_by } else { 0 },
@@ -271,13 +275,13 @@ impl Agreement {
         }
     }
 
-    /// The digest that the state after the decree `now` may still have, because no command has followed `changed_at`.
+    /// The recorded digest that should still match the state at decree `now`, given that the last command was at decree `changed_at`.
     pub(crate) fn covering(&self, changed_at: Decree, now: Decree) -> Option<DigestRecord> {
         self.expected
             .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())
     }
 
-    /// Restores what a store has kept. Returns the decree of a recorded digest that the loaded state must match.
+    /// Restores the `StoredVerdict` of a state on disk. Returns the decree of a recorded digest that the loaded state must match.
     pub(crate) fn resume(&mut self, stored: StoredVerdict) -> Option<Decree> {
         self.applied_by = self.applied_by.max(stored.applied_by);
         // A new way to compute the digest does not repair a state.

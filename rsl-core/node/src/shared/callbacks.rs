@@ -1,4 +1,4 @@
-//! The callback lock, and a mark for threads that are inside a callback of a replica.
+//! The callback lock, and a thread-local flag that shows whether a thread is inside a replica's callback.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl CallbackLock {
         (self.lock.read(), self.unlocked())
     }
 
-    /// Only marks the thread, for a callback that may overlap all others.
+    /// Marks the thread as being inside a callback, without taking the lock. Used for a callback that may overlap all others.
     pub fn unlocked(&self) -> Inside {
         let depth = DEPTH.replace(DEPTH.get() + 1);
         REPLICAS

@@ -105,7 +105,8 @@ impl Checksums {
     }
 }
 
-/// By how much a decree raises the running checksum. The factor is odd and depends on the decree, so another order gives another result.
+/// The amount that a decree adds to the running checksum. The multiplier is odd and depends on the decree, so
+/// reordering the entries changes the sum.
 pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
     (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1)
 }

@@ -2,7 +2,7 @@
 //!
 //! In every release, the time of a set is the latest time in its requests. So a wrong clock has to be filtered out where a request gets its
 //! time: no member writes a time that a majority has not reached [V7-51]. While a member is down, that time may come from a slow clock, so
-//! an idempotency key also needs the latest time that may be right [V7-62].
+//! an idempotency key also needs the latest plausible time [V7-62].
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use crate::types::Instant;
 /// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the other clocks' readings.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// A right wall clock gains at most this fraction (1/n) on a monotonic clock that runs 10 % slow.
+/// A correct wall clock gains at most 1/`MAX_GAIN` of the elapsed time on a monotonic clock that runs 10 % slow.
 const MAX_GAIN: u32 = 8;
 
-/// Before a majority of the clocks has agreed, a clock is believed only this far beyond a time that is known to be reached. Trusting a fast
-/// clock could keep idempotency keys in their table for years, and trusting a slow clock would expire them early.
+/// Until a majority of the clocks has agreed, a clock is trusted only if it is at most this far ahead of a time known to have passed.
+/// Trusting a fast clock could keep idempotency keys for years, and trusting a slow clock would expire them early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
 /// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
@@ -24,7 +24,7 @@ const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 pub(crate) struct Offset(i128);
 
 impl Offset {
-    /// The clock that has shown `time` at `at`.
+    /// The offset of a wall clock that showed `time` at the instant `at`.
     pub(crate) fn of(time: Time, at: Instant) -> Offset {
         Offset(i128::from(time.0) - i128::from(at.0))
     }
@@ -45,7 +45,7 @@ pub(crate) struct MajorityClock {
     high: Option<Offset>,
     /// See [`LatestClock`].
     latest: Option<Offset>,
-    /// The value comes from another member, because this replica has not heard a majority itself.
+    /// Another member has reported this value, because this replica has not received the clocks of a majority itself.
     pub(crate) is_hearsay: bool,
 }
 
@@ -78,7 +78,8 @@ impl MajorityClock {
         if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
     }
 
-    /// The latest time that may be right at `now`, when a request gets `time`. `None` if nothing shows which clock to believe.
+    /// The latest plausible wall-clock time at `now`, for a request that gets the timestamp `time`. `None` if it is
+    /// unknown which clock to trust.
     pub(crate) fn latest(self, time: Time, now: Instant) -> Option<Time> {
         let is_later =
             |latest: &Time| Duration::from_micros(latest.0.saturating_sub(time.0)) > CLOCK_TOLERANCE;
@@ -86,7 +87,7 @@ impl MajorityClock {
     }
 }
 
-/// Finds the latest clock that may be right.
+/// Finds the latest plausible wall clock among the voters.
 ///
 /// Two clocks that differ do not tell whether one is slow or the other is fast. The time on which a majority last agreed settles that
 /// question, as far as the monotonic clock can be trusted.
@@ -96,15 +97,15 @@ pub(crate) struct LatestClock {
 }
 
 impl LatestClock {
-    /// The clocks that count: those of other voters, and the local one for each of the `as_own` voters that have it. The few voters
-    /// that a non-voting member hears may all be slow, so its own clock then counts too.
+    /// The clocks to compare: `others`, plus `as_own` copies of the local clock `own`. If `others` is less than a quorum, even a non-voting
+    /// member includes its own clock, because those few voters may all have slow clocks.
     pub(crate) fn clocks(others: &[Offset], (own, as_own): (Offset, usize), quorum: usize) -> Vec<Offset> {
         let count = if others.len() < quorum { as_own.max(1) } else { as_own };
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
 
-    /// Returns the latest clock that may be right. `clocks` has the known clocks, one for each voter. The log has reached the time
-    /// `of_set`. `None` if a clock is far off, and nothing shows which clock is wrong.
+    /// Returns the latest plausible clock. `clocks` has the known clocks, one for each voter, and `of_set` is the time of the set. `None`
+    /// if the clocks are far apart, and nothing shows which one is wrong.
     pub(crate) fn among(
         &mut self,
         mut clocks: Vec<Offset>,
@@ -113,10 +114,10 @@ impl LatestClock {
         now: Instant,
     ) -> Option<Offset> {
         clocks.sort_unstable();
-        // Every majority has a right clock.
+        // Every majority contains a correct clock, so the true time is no later than the latest of the `quorum` earliest clocks.
         let latest = *clocks.get(quorum - 1).or(clocks.last())?;
         let earliest = clocks.iter().nth_back(quorum - 1);
-        // A replica that knows no other voters yet must not remember that it has agreed with itself.
+        // An agreement is recorded only if it involves other voters: the local clock always agrees with itself.
         if quorum > 1 && earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
             self.agreed = Some((latest, now));
         }

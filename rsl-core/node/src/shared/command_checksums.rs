@@ -7,7 +7,7 @@ use crate::engine::Limits;
 use crate::replicated::Position;
 use crate::types::Decree;
 
-/// The number of parts in a sample. With 64, three exchanges search all kept commands.
+/// The number of intervals in a sample. With 64, three exchanges of samples can single out any of the kept commands.
 pub(crate) const SAMPLE_PARTS: usize = 64;
 
 /// The commands after the first position, up to and including the second.
@@ -84,7 +84,7 @@ impl CommandChecksums {
         all.map(|at| Some((at, self.after(at)?))).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// The first part of another member's sample in which the answers differ.
+    /// The first interval of another member's sample in which that member's answers differ from this member's.
     pub(crate) fn narrow(&self, theirs: &[(Position, u32)]) -> Option<Span> {
         let offset = |(at, sum): (Position, u32)| Some(self.after(at)?.wrapping_sub(sum));
         for pair in theirs.windows(2).take_while(|pair| pair[0].0 < pair[1].0) {

@@ -53,7 +53,7 @@ impl ExecutionRecord {
         let note = read_execution(&**disk, directory).unwrap_or_default();
         if let Some(unfinished) = note.unfinished {
             tracing::warn!(
-                // A command that has ended the whole process leaves no reason.
+                // No reason is recorded if the command crashed the whole process.
                 why = (!note.why.is_empty()).then_some(note.why.as_str()),
                 "the last run has ended in {unfinished} (see docs/RECOVERY.md#a-poison-command)"
             );
@@ -71,7 +71,7 @@ impl ExecutionRecord {
         self.end_of_start.store(decree.0, SeqCst);
     }
 
-    /// Whether execution may write the file. Execution must not run on the loop's thread then.
+    /// Whether executing a decree may write the execution file. If so, decrees must not be executed on the event loop's thread.
     pub(crate) fn is_watching(&self) -> bool {
         self.is_starting.load(SeqCst)
     }
@@ -86,12 +86,12 @@ impl ExecutionRecord {
         decree.0 == self.failed_at.load(SeqCst)
     }
 
-    /// Whether the file lacks an applied decree.
+    /// Whether a decree has been applied since the execution file was last written.
     pub(crate) fn has_news(&self) -> bool {
         self.applied.load(SeqCst) > self.written.load(SeqCst)
     }
 
-    /// Called before the application gets a batch. Returns whether each of its commands has to be [noted](Self::note).
+    /// Called before the application gets a batch. Returns whether each of its commands has to be [recorded](Self::note).
     pub(crate) fn begin(&self, decree: Decree) -> bool {
         let Some(mut file) = self.is_watching().then(|| self.file.lock()).filter(|_| self.is_watching())
         else {
@@ -150,8 +150,8 @@ impl ExecutionRecord {
         let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
         if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
         {
-            // If each command was recorded during startup, this write is durable, so that a power failure cannot bring back a note that
-            // calls the command unapplied.
+            // Sync this write if each command was recorded during startup. Otherwise a power failure could restore an old record that shows
+            // an applied command as unfinished.
             let is_durable = std::mem::take(&mut file.is_tracing);
             file.note = ExecutionNote::default();
             self.write(&mut file, is_durable);
@@ -168,7 +168,7 @@ impl ExecutionRecord {
         }
     }
 
-    /// Writes the file, and ignores errors: only `rsl skip` depends on the file, and is refused without it.
+    /// Writes the execution file, and ignores errors. Only `rsl skip` needs the file, and that command is refused if the file is missing.
     fn write(&self, file: &mut NoteFile, is_durable: bool) {
         file.note.applied = Decree(self.applied.load(SeqCst));
         self.written.store(file.note.applied.0, SeqCst);
@@ -179,7 +179,7 @@ impl ExecutionRecord {
 }
 
 impl NoteFile {
-    /// Whether the command that the note names is still to come after this decree.
+    /// Whether the recorded unfinished command belongs to a later decree than `decree`.
     fn names_later(&self, decree: Decree) -> bool {
         self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
     }
@@ -195,7 +195,8 @@ impl NoteFile {
                 )
             }
         };
-        // The old reason is truncated first. Otherwise, after a crash between the two steps, it would blame a command that has not failed.
+        // Truncate the old failure reason before writing. Otherwise a crash between the two steps would attach that reason to a command
+        // that has not failed.
         if file.size()? > text.len() as u64 {
             file.set_len(text.len() as u64)?;
             file.sync()?;

@@ -77,8 +77,8 @@ impl History {
         matches!(compare(|decree| self.after(decree), theirs), Some(Comparison::Different(..)))
     }
 
-    /// Whether the hashes of another member prove that it has this history up to its end. Matching ranges without a request prove nothing,
-    /// unless they cover the whole history: two sets that diverged earlier may both have been idle.
+    /// Whether another member's hashes prove that it shares this whole history. A matching range without requests proves nothing unless it
+    /// covers the whole history, because two sets that diverged earlier may both have been idle.
     pub(crate) fn is_confirmed_by(&self, theirs: &[(Decree, u64)]) -> bool {
         let Some(Comparison::Same(first, last)) = compare(|decree| self.after(decree), theirs) else {
             return false;
@@ -104,7 +104,8 @@ impl History {
         self.at(rounded.chain(checkpoint)).into_iter().collect()
     }
 
-    /// This replica's hashes at the decrees that another member has stated, if that member is behind and can compare no later ones.
+    /// This replica's history hashes at the decrees in `theirs`. Returned only if the other member is behind, and so
+    /// cannot compare later hashes.
     pub(crate) fn answer(&self, theirs: &[(Decree, u64)]) -> Option<HistorySample> {
         let is_behind = theirs.last().is_some_and(|(last, _)| *last <= self.last());
         is_behind.then(|| theirs.iter().filter_map(|(at, _)| Some((*at, self.after(*at)?))).collect())
@@ -122,20 +123,20 @@ impl History {
         sample
     }
 
-    /// A sample that every release can compare.
+    /// A sample of the history hashes that members of any release can compare with their own.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
         self.since_change(
             self.at(self.sums.sample().into_iter().map(|(at, _)| at).chain([self.unchanged_from])),
         )
     }
 
-    /// The value that identifies this history in a request for the entries from `from` on. It combines the decree where the hash begins
-    /// with the hash before `from`. 0 means unknown.
+    /// A value that identifies this history when the replica fetches entries starting at `from`. It combines the decree at which hashing
+    /// began with the hash of the entries before `from`. 0 means unknown.
     pub(crate) fn proof(&self, from: Decree) -> u64 {
         self.after(from.previous()).map_or(0, |hash| self.sums.first().0 << 32 | hash & u64::from(u32::MAX))
     }
 
-    /// Whether a member with this [proof](Self::proof) has committed other entries before `from`.
+    /// Whether another member's [history value](Self::proof) shows that it has committed different entries before `from`.
     pub(crate) fn refutes(&self, from: Decree, proof: u64) -> bool {
         let own = self.proof(from);
         own != 0 && proof != 0 && own >> 32 == proof >> 32 && own != proof

@@ -23,17 +23,17 @@ pub struct Progress {
     lease: AtomicU64,
     saving: AtomicBool,
     pipelining: AtomicBool,
-    /// Since when a probe of the loop is unanswered, in microseconds of the replica's clock; 0 means that none is.
+    /// When the oldest unanswered liveness check of the event loop began, in microseconds of the replica's clock. 0 if
+    /// there is no such check.
     probed: AtomicU64,
     role: AtomicU8,
     /// The current protocol version, as a number.
     version: AtomicU16,
     /// The number of decrees that were passed to the execution thread but are not executed yet [PROTO-138].
     pending: AtomicU64,
-    /// How often the replica has stopped being primary without the application knowing that yet.
+    /// The number of demotions of which the application has not been notified yet.
     untold_demotions: AtomicU64,
-    /// The first decree whose vote may not be in the log yet, stored as the distance to the last possible decree. 0
-    /// means that all votes are in the log.
+    /// `u64::MAX` minus the first decree whose vote may not be in the log yet. 0 means that all votes are in the log.
     unlogged: AtomicU64,
     /// The size of the records that are not written yet.
     unwritten: AtomicU64,
@@ -69,7 +69,7 @@ impl Progress {
         reached >= at && self.has_usable_state()
     }
 
-    /// Whether a lease shows that the state contains everything that was answered before this call.
+    /// Whether the lease guarantees that the state contains every write that was acknowledged before this call.
     pub fn is_current(&self, now: impl FnOnce() -> Instant) -> bool {
         // The lease is read first: `passed` is complete only if it is read after the lease has begun.
         self.lease().is_some_and(|until| now() < until) && self.finished() >= self.passed()
@@ -136,7 +136,7 @@ impl Progress {
         self.role.swap(role as u8, Ordering::SeqCst) != role as u8
     }
 
-    /// The engine's role after its last turn.
+    /// The engine's role after the last iteration of the event loop.
     pub fn role(&self) -> Role {
         let role = self.role.load(Ordering::SeqCst);
         [Role::Primary, Role::Secondary, Role::Preparing, Role::Initializing]
@@ -164,13 +164,13 @@ impl Progress {
         self.pipelining.store(yes, Ordering::Relaxed);
     }
 
-    /// Records a probe of the loop. Returns how long the oldest unanswered probe has waited.
+    /// Records the start of a liveness check of the event loop. Returns how long the oldest unanswered check has waited.
     pub fn probe(&self, now: Instant) -> Duration {
         let earlier = self.probed.compare_exchange(0, now.0, Ordering::SeqCst, Ordering::SeqCst).err();
         earlier.map_or(Duration::ZERO, |since| now.since(Instant(since)))
     }
 
-    /// Records that the loop has answered its probes.
+    /// Records that the event loop has answered its liveness checks.
     pub fn answer_probe(&self) {
         self.probed.store(0, Ordering::SeqCst);
     }

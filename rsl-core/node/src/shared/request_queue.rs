@@ -71,7 +71,7 @@ struct State {
     cookie_len: u64,
     /// The longest vote that all members accept.
     limit: u64,
-    /// Commands in order of submission. The requests after the last other command are in `requests`.
+    /// The waiting commands, in order of submission. Requests submitted after the last of these commands are in `requests`.
     waiting: Vec<Command>,
     requests: Vec<Request>,
     /// Requests for whichever member is primary.
@@ -82,7 +82,7 @@ struct State {
     wanted: usize,
 }
 
-/// What the loop takes in one turn.
+/// The commands that the event loop takes from the queue in one iteration.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     pub(crate) commands: Vec<Command>,
@@ -153,7 +153,7 @@ impl RequestQueue {
         RequestQueue { stopwatch: Some(Box::new(stopwatch)), ..self }
     }
 
-    /// What a request of `len` bytes counts against the limit.
+    /// The number of bytes that a request of `len` bytes counts against the queue limit.
     #[must_use]
     pub const fn size_of(len: u64) -> u64 {
         len + OVERHEAD
@@ -303,9 +303,9 @@ impl RequestQueue {
         Taken { since: state.since, commands: state.take(), forwards: take_and_reserve(&mut state.forwards) }
     }
 
-    /// Sets the number of waiting requests at which submitters wake the loop. Returns how many requests wait; if
-    /// there are already `wanted`, the loop must process them at once. The returned number is also large enough if
-    /// the requests must not be delayed, because another command follows them or no request can follow.
+    /// Sets how many requests must be waiting before a submitter wakes the loop. Returns the number waiting now; if that is at least
+    /// `wanted`, the loop must process them at once. The result is also at least `wanted` if the requests must not be delayed, because
+    /// another command follows them or no request can follow.
     pub(crate) fn want(&self, wanted: usize) -> usize {
         let mut state = self.state.lock();
         state.wanted = wanted;

@@ -1,4 +1,4 @@
-//! What the core of a `Replicated` shares with the loop of its node, which compares it with the other members.
+//! The state that a `Replicated` shares with its node's event loop. The loop compares this state with the other members' reports.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
@@ -21,8 +21,8 @@ pub(crate) const MAX_DIGESTS: usize = 8;
 /// After a digest, a member skips further digests for this multiple of that digest's duration, unless they are demanded.
 pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
 
-/// A digest of at most this duration disturbs no client. The primary does not delegate such a digest, and a state on disk repeats it when
-/// its set becomes idle.
+/// A digest that takes at most this long does not disturb clients. The primary takes such a digest itself, and a member with a state on
+/// disk takes it again when the set becomes idle.
 pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
 
 /// What an application says about itself.
@@ -77,7 +77,7 @@ pub(crate) struct Applied {
     pub(crate) digest_took: Duration,
     /// The last decree whose request for a digest has ended: the digest is taken, has failed, or is left out.
     pub(crate) ended_check: Decree,
-    /// The decree whose digest this member has left out, unless it has taken a later one. A digest in progress is not left out.
+    /// The decree whose digest this member has skipped, unless it has taken a later digest. A digest in progress does not count as skipped.
     pub(crate) left_out: Option<Decree>,
     /// The last decree whose digest this member has left to the secondaries, unless it has taken a later one [V7-65].
     pub(crate) delegated: Option<Decree>,
@@ -90,7 +90,7 @@ pub(crate) struct Applied {
     pub(crate) changed_at: Decree,
     /// The last attempt to take a digest has failed.
     pub(crate) lacks_digest: bool,
-    /// Since it started, the replica has applied a command that asks to be checked for unknown fields.
+    /// Since startup, the replica has applied a command that is marked for the check for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
     /// The decree of the newest checkpoint or copy that has waited for an agreed digest.
@@ -122,13 +122,13 @@ impl Applied {
     }
 }
 
-/// The part of a node for a `Replicated`. With any other application it stays empty.
+/// The node's shared state for a `Replicated` application. It stays empty for any other application.
 #[derive(Debug, Default)]
 pub struct ServiceState {
     checks: OnceLock<Checks>,
     pub(crate) traits: OnceLock<Traits>,
     pub(crate) applied: Mutex<Applied>,
-    /// `None` while too few clocks are known.
+    /// The majority's clock. `None` while too few clocks are known.
     pub(crate) clock: Mutex<Option<MajorityClock>>,
     /// The contents of the repairs file.
     pub(crate) repairs: Mutex<Repairs>,
@@ -152,7 +152,7 @@ pub struct ServiceState {
     pub(crate) cannot_agree: AtomicBool,
     /// The commands up to this decree need no check for unknown fields, as the log of this member or of another one says [V7-53].
     readable_through: AtomicU64,
-    /// As primary, this member saves its checkpoints itself, because the others have none that it can use.
+    /// As primary, this member saves checkpoints itself, because it cannot use the other members' checkpoints.
     pub(crate) saves_itself: AtomicBool,
     /// Why the last checkpoint has failed at this member, in `save` or during its verification. `failed_save_of_others` is set if it has
     /// failed at all other members from which a primary could copy it.
@@ -223,7 +223,8 @@ impl ServiceState {
 
     /// Whether the commands of this decree need no check for unknown fields [V7-53].
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
-        // Without a digest, a failed decree is checked again after a restart, because nothing would reveal the effect of a dropped field.
+        // If the service has no digest, a decree that has failed is checked again after a restart. Nothing else would
+        // reveal that a field was ignored.
         let stays_failed = || {
             self.execution_record.has_failed_at(decree)
                 && !self.traits.get().is_some_and(|traits| traits.has_digest)
@@ -244,8 +245,9 @@ impl ServiceState {
         may
     }
 
-    /// Whether another member may copy the live state, or the set may rely on that state alone. After a delegated digest, the state first
-    /// has to match a later digest, which this call asks for. Otherwise a wrong leader and its copy could outvote a sound member [V7-65].
+    /// Whether another member may copy the live state, or the set may rely on that state alone. If this member has left a digest to the
+    /// secondaries, its state must first match a later digest, which this call requests. Otherwise a leader with a wrong state, together
+    /// with a member that copied it, could outvote a correct member [V7-65].
     pub(crate) fn may_give_state(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
@@ -258,7 +260,7 @@ impl ServiceState {
         if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
     }
 
-    /// Whether an older and a newer build disagree, and nothing has been decided since.
+    /// Whether an older and a newer build have different digests, and neither a majority nor an operator has settled that yet.
     pub fn is_disputed(&self) -> bool {
         self.applied.lock().agreement.is_disputed()
     }
@@ -267,7 +269,7 @@ impl ServiceState {
         self.traits.get_or_init(|| traits);
     }
 
-    /// Whether the set has a time: for its application, or for idempotency keys.
+    /// Whether the set keeps a replicated time, either for the application or for idempotency keys.
     pub(crate) fn has_time(&self) -> bool {
         self.traits.get().is_some_and(|traits| traits.keeps_time)
             || self.applied.lock().time > Time::default()
@@ -307,7 +309,7 @@ impl ServiceState {
         !skips.is_empty() && self.repairs.lock().add_skips(&skips)
     }
 
-    /// Notes a recorded digest, or a record of the readable commands.
+    /// Takes note of a `Kind::Digest` or `Kind::Readable` request in the log.
     pub(crate) fn note_record(&self, kind: Kind) {
         match kind {
             Kind::Digest(record) => {

@@ -18,7 +18,7 @@ pub struct Stored {
     given: AtomicU64,
     /// The application is executing the decree `given`, or has panicked in it.
     is_midway: AtomicBool,
-    /// The highest ballot that the replica has promised, for the receivers of its state. `None` while it may have lost a higher one.
+    /// The highest promised ballot, which is sent with copies of the state. `None` while the replica may have lost a higher promise.
     pub(crate) promised: Mutex<Option<Ballot>>,
     /// The position of the newest vote. It is updated only while the state is missing.
     pub(crate) accepted: Mutex<Position>,
@@ -47,7 +47,7 @@ impl Stored {
         self.skips_through.store(decree.0, Ordering::SeqCst);
     }
 
-    /// The application is not given the decrees up to this one, because its state has them or is missing.
+    /// Decrees up to the returned one are not passed to the application, because its state already contains them or is yet to be copied.
     pub fn skips_through(&self) -> Decree {
         Decree(self.skips_through.load(Ordering::SeqCst))
     }

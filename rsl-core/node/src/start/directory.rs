@@ -22,8 +22,8 @@ pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> 
     Ok(())
 }
 
-/// Deletes old checkpoints if the disk is too full for the small files and the journal that a starting replica writes, unless the directory
-/// may be that of another member.
+/// Deletes old checkpoints if the disk has no space for the metadata files and the journal that startup writes. Deletes nothing if the
+/// directory may belong to another member.
 pub(super) fn make_room(start: &Start<'_>) {
     let is_own = |path: &PathBuf| match IdentityAtStart::read(&**start.disk, path) {
         IdentityAtStart::Kept(identity) => identity.member == start.node.id,
@@ -96,7 +96,8 @@ fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Resul
     open()
 }
 
-/// Records in the directory that the journal makes the log durable from this start on. Returns the key of the new records in the journal.
+/// Records in the directory that the log now relies on the journal for durability. Returns the key that identifies this
+/// replica's new journal records.
 pub(super) fn note_journal(
     journal: &impl StartJournal,
     directory: &Directory,

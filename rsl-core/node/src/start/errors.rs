@@ -15,7 +15,7 @@ pub enum StartError {
     /// The directory belongs to another member [V7-25].
     #[error(transparent)]
     OtherMember(Box<OtherMember>),
-    /// The directory has voted with members that the caller's list lacks. This error is never returned: the replica waits for a later
+    /// This member has voted with members that the caller's list lacks. This error is never returned: the replica waits for a later
     /// configuration, and reports that it waits [V7-54].
     #[error(
         "this directory has voted with members that the given list lacks, or has with another right to vote: start it with its earlier \

@@ -24,7 +24,7 @@ use rsl_core_storage::{
 
 /// The calls that a starting replica makes to the application.
 pub trait StartTarget: RestoreTarget {
-    /// Reports the history that the directory belongs to, before any other call.
+    /// Tells the target which history the directory belongs to. Called before any other method.
     fn identified(&mut self, directory: Provenance);
 
     /// Passes the open directory, and the repairs that operators have ordered for it.
@@ -112,7 +112,7 @@ pub struct Started<J> {
     pub recovered: Recovered,
     /// The accepted votes between the last executed decree and the newest vote.
     pub votes: Vec<Vote>,
-    /// What the logs are known to have held.
+    /// The contents of the progress file: how far the logs are known to have reached.
     pub progress: Progress,
     /// An operator has vouched for the directory.
     pub is_vouched: bool,
@@ -190,8 +190,8 @@ impl Start<'_> {
         let journal = journal.zip(key.transpose()?);
         let way_back = target.way_back();
         if resume.is_some() || way_back.is_some() {
-            // Copying a store takes far longer than fetching logs, and the receiver counts for no majority meanwhile. An earlier build
-            // cannot use a newer build's checkpoint at all [XFER-54] [V7-63].
+            // Serve older logs too. Copying a store takes far longer than fetching logs, and the receiver cannot vote meanwhile. Also, an
+            // earlier build cannot use a newer build's checkpoint at all [XFER-54] [V7-63].
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
@@ -253,8 +253,8 @@ impl Start<'_> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
         let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
-        // There may be a source after all: a member whose log may be incomplete may not know the current members, and
-        // removed members offer their state.
+        // Even a sole member may find a state to copy: if its log may be incomplete, it may not know the current members, and recently
+        // removed members still offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
         if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);
@@ -263,7 +263,7 @@ impl Start<'_> {
     }
 }
 
-/// Logs the notes of a restore. `is_first`: the directory had no identity file.
+/// Logs the restore's messages for the operator. `is_first` means that the directory had no identity file.
 fn log_notes(notes: &[Note], is_first: bool) {
     for note in notes {
         match note {

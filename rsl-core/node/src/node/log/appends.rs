@@ -35,8 +35,8 @@ impl Appends {
         self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
     }
 
-    /// Returns what this turn's batch writes to the progress file. A new log file or configuration is written before its first record is
-    /// acknowledged. Mere progress gets a later batch of its own, so that no acknowledgement waits for it [HARD-398].
+    /// Returns what the current batch writes to the progress file. A new log file or configuration is recorded there before its first
+    /// record is acknowledged. Any other update goes into a separate, later batch, so that it delays no acknowledgement [HARD-398].
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();
@@ -59,7 +59,8 @@ impl Appends {
         }
     }
 
-    /// Records that the log is durable up to `through`, and returns the messages that waited for that. `None` if it was known already.
+    /// Records that the log is durable up to `through`, and returns the messages that can now be sent. `None` if
+    /// `through` was already durable.
     pub(crate) fn written(
         &mut self,
         through: AppendSeq,

@@ -22,9 +22,9 @@ use crate::engine::{Command, Role};
 use crate::shared::{RequestQueue, Taken};
 use crate::types::Instant;
 
-/// The lower and upper limits of the wait for a vote's result, which otherwise lasts four times as long as the previous vote. After that
-/// wait the engine gets the waiting requests anyway, because it has its own queue. A secondary waits only for the lower limit, because only
-/// its engine can tell a caller in time that no primary has taken a request.
+/// The minimum and maximum time to wait for a vote's result. Within these limits, the wait is four times the previous vote's duration.
+/// Afterwards the waiting requests go to the engine anyway, which has its own queue. A secondary always uses the minimum, because only its
+/// engine can tell a caller in time that no primary has taken a request.
 const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// The longest wait for returning clients, however slow the last vote was.
@@ -46,13 +46,13 @@ pub(crate) struct BatchDelay {
     /// The number of requests in the current or last vote, and when they were passed to the engine.
     sent: usize,
     sent_at: Instant,
-    /// Once this many requests wait, they wait neither for the current vote nor for further clients.
+    /// When this many requests are queued, they are sent without waiting for the current vote or for more clients.
     full: usize,
     /// The duration of the last vote.
     vote: Duration,
     /// For how many more votes the wait for returning clients is skipped.
     rest: u32,
-    /// The value of `rest` after the next wait that fails.
+    /// The number of votes for which waiting is skipped after the next unsuccessful wait for clients.
     next_rest: u32,
     /// Several votes may be in flight.
     is_pipelining: bool,
@@ -67,7 +67,7 @@ pub(crate) struct BatchDelay {
 enum Phase {
     /// No request is waiting. The next request is sent at once.
     Idle,
-    /// Requests wait and are sent at once.
+    /// Requests are waiting, and are to be sent at once.
     Due,
     /// A vote with requests is in progress.
     Voting { until: Instant },
@@ -95,7 +95,7 @@ impl Default for BatchDelay {
 }
 
 impl BatchDelay {
-    /// Returns what goes to the engine in this turn.
+    /// Takes the waiting commands that should be passed to the engine now.
     pub(crate) fn take(&mut self, now: Instant, role: Role, request_queue: &RequestQueue) -> Taken {
         let has_same_role = std::mem::replace(&mut self.role, role) == role;
         match self.phase {
@@ -106,7 +106,7 @@ impl BatchDelay {
                 self.overlaps = (self.overlaps + 2).min(8);
             }
             Phase::Returning { wanted, until } if has_same_role => {
-                // The last of these requests wakes the loop.
+                // The event loop is woken when `wanted` requests are waiting.
                 let came = request_queue.want(wanted) >= wanted;
                 if !came && now < until {
                     return Taken::default();
@@ -152,14 +152,14 @@ impl BatchDelay {
         if waiting > 0 && now >= next_at {
             return true;
         }
-        // Timers count whole milliseconds, so arriving requests wake the loop more exactly. Not every request has to wake it.
+        // Arriving requests are used to wake the loop, because timers have only millisecond precision. It is enough that some of them do.
         if request_queue.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
         false
     }
 
-    /// How many requests of the size of `taken` fill a vote, so that it begins without waiting.
+    /// The number of requests, sized like those in `taken`, that fill a vote. A full vote begins without waiting.
     fn full_after(&self, taken: &Taken) -> usize {
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
@@ -195,8 +195,8 @@ impl BatchDelay {
         self.is_pipelining && self.pace.is_network_bound()
     }
 
-    /// Records whether the clients returned in time. A failed wait costs more than a successful one gains, so it must
-    /// be rare.
+    /// Records whether the clients sent their next requests in time. Waiting in vain costs more than a successful wait
+    /// gains, so it must be rare.
     fn learn(&mut self, came: bool) {
         if came {
             self.next_rest = (self.next_rest / 2).max(1);
@@ -234,11 +234,10 @@ impl BatchDelay {
         }
         let waiting = request_queue.want(1);
         let all = self.sent.saturating_add(waiting);
-        // Some clients may be slow or may send nothing more.
+        // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
         let wanted = (all - all / 8).min(self.full);
-        // If requests arrive independently of the answers, enough of them arrive within five eighths of the last
-        // vote's duration. If nearly all waiting requests were in the last vote, their clients wait for answers and
-        // get more time.
+        // If few requests are waiting, most clients were in the last vote and send again only after their answers, so wait for a whole
+        // vote's duration. Otherwise requests arrive independently of the answers, and five eighths of that duration is enough.
         let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
         let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
         let waits = self.rest == 0 && waiting < wanted && all > 1;

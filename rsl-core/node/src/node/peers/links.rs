@@ -46,7 +46,7 @@ struct Link {
     /// When the last answer arrived on the current connection. `None` until the peer has answered the greeting.
     answered_at: Option<Instant>,
     silence: Option<Silence>,
-    /// When the engine is told that the connection has ended, and the pause before it is told the next time.
+    /// When to tell the engine that the connection has ended, and the backoff delay for the next such event.
     reset_at: Option<Instant>,
     pause: Duration,
     receipt_at: Instant,
@@ -132,7 +132,7 @@ impl Links {
         }
     }
 
-    /// Like [`moved`](Self::moved), but also schedules a receipt for the member.
+    /// Like [`moved`](Self::moved), but also schedules a receipt, which tells the member that its long message is arriving.
     pub(crate) fn note_traffic(&mut self, now: Instant, member: MemberId) {
         self.moved(now, member);
         self.moving.push(member);
@@ -195,7 +195,7 @@ impl Links {
         self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
     }
 
-    /// The incarnation of the process that answers at the address of this member, if its release supports `Summary` messages.
+    /// The incarnation (process identifier) of the replica at this member's address, if its release supports `Summary` messages.
     pub(crate) fn summarized_process(&self, member: MemberId) -> Option<u64> {
         let announcement = self.links.get(&member)?.announcement?;
         announcement.voting_status.map(|_| announcement.incarnation)
@@ -218,7 +218,8 @@ impl Links {
         }
     }
 
-    /// Whether a receipt for a long message is due. None is sent while packets are queued, because it would arrive too late.
+    /// Whether to tell the peer now that its long message is arriving. No such receipt is sent while packets are
+    /// queued, because it would arrive too late.
     pub(crate) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
         let link =
             self.links.get_mut(&peer.member).filter(|link| link.has_receipts() && link.receipt_at <= now);
@@ -237,8 +238,8 @@ impl Links {
         self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
     }
 
-    /// Returns the remedies that are due. A connection that is closed or has unsent packets is left to the send timeout, because a probe
-    /// would only be queued after those packets.
+    /// Returns the actions that are due for silent connections. A connection that is closed or has unsent packets is left to the send
+    /// timeout, because a probe would only be queued after those packets.
     pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {
@@ -265,12 +266,12 @@ impl Links {
     }
 }
 
-/// A question that every member answers at once.
+/// Sends a status query, which every member answers at once, to test the connection.
 pub(crate) fn probe(core: &Engine, member: MemberId) -> Action {
     Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(core.version())))
 }
 
-/// Whether the sender expects an answer. If the listed kinds counted as questions, an idle set would probe all the time.
+/// Whether a message of this kind expects an answer. The kinds below are excluded, or an idle set would send probes all the time.
 const fn is_question(kind: Kind) -> bool {
     !matches!(
         kind,

@@ -1,4 +1,4 @@
-//! When a set begins to have several votes in flight, which is protocol version 7. A legacy member cannot participate afterwards.
+//! Decides when a set turns on pipelining (several votes in flight, protocol version 7). Legacy members cannot participate afterwards.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub(crate) struct PipeliningSwitch {
     /// The setting `pipelining` is on, or the set was founded with pipelining.
     is_wanted: bool,
     is_wanted_by_founders: bool,
-    /// Until this time, beginning to pipeline counts as a part of founding the set.
+    /// The end of the founding period, in which a new set may still turn on pipelining because of `found_with_pipelining`.
     founds_until: Instant,
 }
 
@@ -48,7 +48,8 @@ impl PipeliningSwitch {
         if is_new && core.role() == Role::Primary {
             self.founds_until = now + FOUNDING_PERIOD;
         }
-        // After the founding, only the setting counts: an operator who has swapped a legacy founder may want to swap it back.
+        // After the founding period, only the setting `pipelining` counts, because an operator who has swapped a legacy
+        // founder may want to swap it back.
         let is_wanted = self.is_wanted || now < self.founds_until;
         Some(
             (is_new && !environment.has_legacy_peers())

@@ -36,12 +36,12 @@ impl Obstacle {
         used.into_iter().filter_map(|(obstacle, is_used)| is_used.then_some(obstacle)).collect()
     }
 
-    /// Whether this obstacle strands a member that announces these features.
+    /// Whether this obstacle prevents a member with these features from following the set.
     const fn hinders(self, features: u64) -> bool {
         match self {
             Obstacle::Pipelining => features & Announcement::LINKS == 0,
             Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
-            // These obstacles have no feature bit, so only the legacy library is known to lack them.
+            // These features have no bit in the announcement, so only the legacy library, which announces nothing, is known to lack them.
             Obstacle::Ipv6 | Obstacle::StateOnDisk => features == 0,
         }
     }
@@ -72,7 +72,8 @@ pub(crate) enum Founding {
 }
 
 impl Founding {
-    /// Warns once if the set is founded without a member that could not follow the set if it ran the legacy library.
+    /// Warns once if a founder is absent when the set is founded, and the set uses a feature that the legacy library lacks. That founder
+    /// may still run the legacy library.
     pub(crate) fn watch(&mut self, cx: &Context, identity: &IdentityState, turn: Turn<'_>) {
         let now = turn.now;
         match *self {

@@ -25,7 +25,7 @@ impl Inviters {
         limits: &Limits,
     ) {
         let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
-        // Without a set identity, this replica recognizes a member of its checkpoint like a peer: by id and address.
+        // If this replica has no set identity, the sender must match a member in its checkpoint by id and address.
         let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
         let own = *state.set_identity.lock();
         let is_of_this_set = match own {
@@ -38,7 +38,8 @@ impl Inviters {
         }
     }
 
-    /// Removes and returns the inviters. Each invitation allows one request, because another set may take over the address later.
+    /// Removes and returns the addresses of the replicas that have sent an invitation. Each address is used only once, because another set
+    /// may take it over later.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
         self.0.drain(..)
     }
@@ -51,7 +52,7 @@ pub struct Sources {
     pub peers: Vec<SocketAddrV4>,
     pub(crate) own: MemberId,
     pub(crate) version: ProtocolVersion,
-    /// The highest ballot of the copy is raised to this value.
+    /// The highest ballot in the copied checkpoint is raised to at least this value.
     pub promised: Ballot,
     /// Older checkpoints are rejected.
     pub(crate) at_least: Decree,
@@ -70,7 +71,7 @@ pub enum Offer {
 }
 
 impl Sources {
-    /// The question for the status of a peer.
+    /// The status query to send to a peer.
     #[must_use]
     pub fn query(&self) -> Message {
         Message::StatusQuery(self.header(Decree::ZERO))

@@ -7,7 +7,7 @@ use crate::engine::{Parameters, Role, Status};
 use crate::types::{Ballot, Instant, MemberId};
 use crate::wire::Message;
 
-/// The time between two checks, and between two warnings about one member.
+/// The interval between checks, and the interval between repeated warnings about the same member.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of election delays before the first warning.
@@ -20,7 +20,7 @@ struct Absence {
     warned_at: Option<Instant>,
 }
 
-/// What a peer has last said in place of an acknowledgement.
+/// The last reply that a peer has sent instead of an acknowledgement.
 #[derive(Clone, Copy, Debug)]
 struct Excuse {
     at: Instant,
@@ -66,7 +66,7 @@ impl Absences {
         self.check_at
     }
 
-    /// Records an answer other than an acknowledgement from an absent member, to explain its absence.
+    /// Records an absent member's reply, if it is not an acknowledgement, so that the warning can explain the absence.
     pub(crate) fn hear(&mut self, now: Instant, message: &Message) {
         let (promised, follows) = match message {
             Message::NotAccepted(header) => (header.ballot, true),

@@ -1,4 +1,4 @@
-//! Whether the set can count on this replica, and on the peers of a primary.
+//! Decides whether this replica is ready and, at the primary, whether the other members are.
 
 mod absences;
 mod lag;
@@ -47,8 +47,8 @@ pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: 
     })
 }
 
-/// Describes how a member that the engine waits for has refused this replica. The engine considers that member silent, and would advise the
-/// operator to start it or to vouch.
+/// If a member that the engine is waiting for has refused this replica, describes that refusal. The engine only sees silence, and would
+/// wrongly advise the operator to start that member or to vouch.
 fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
     let (Unready::Waits(Wait::Answers { silent } | Wait::Founders { silent })
     | Unready::NoMajority { silent }) = why
@@ -58,7 +58,7 @@ fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
     cx.reports.refusal_by(now, silent)
 }
 
-/// Warns about the members that the set has been unable to count on for a while.
+/// Warns about members that have been unavailable or not ready for a while.
 pub(super) fn check(cx: &mut Context, trouble: Trouble, now: Instant) {
     // No warning is needed for a replica that is not a member, or that has already logged why it waits for an operator.
     let is_told = cx.core.role() == Role::Inactive
@@ -68,7 +68,7 @@ pub(super) fn check(cx: &mut Context, trouble: Trouble, now: Instant) {
     report(&mut cx.absences, &cx.state, cx.settings.engine.member, &cx.core.status(), unready, now);
 }
 
-/// Publishes whether this replica serves its set, and logs which members have become absent or have returned.
+/// Publishes whether this replica is ready, and logs which members have become absent or have returned.
 pub(super) fn report(
     absences: &mut Absences,
     state: &NodeState,

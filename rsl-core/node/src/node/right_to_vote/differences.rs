@@ -11,7 +11,8 @@ use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// How long a difference waits for a majority on either side, before it is reported as undecided.
 pub(crate) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
-/// A member that differs is not reported once it has been silent for this long. Members repeat their checksums more often.
+/// A diverged member is no longer reported after it has been silent for this long. Running members resend their
+/// checksums more often than this.
 const SAMPLE_LIFETIME: Duration = Duration::from_secs(15);
 
 const CHOOSE_STATE: &str =
@@ -26,8 +27,8 @@ struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
-    /// The decrees in which the process agrees with this replica. `different` has the decrees in which it differs, a range that only
-    /// shrinks, and the time when the difference was found.
+    /// `same` is the range of decrees in which the peer agrees with this replica. `different` is the range that contains a difference, with
+    /// the time of its discovery. That range only shrinks.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
 }
@@ -52,7 +53,7 @@ pub(crate) struct Finding {
     pub(crate) difference: Difference,
     /// The first command that was answered differently, if that is known.
     pub(crate) first: Option<CommandPosition>,
-    /// Whether a member stops when it differs from a majority in this subject.
+    /// Whether a member stops if it differs from a majority in this `Subject` (requests, answers or state).
     pub(crate) stops: bool,
 }
 
@@ -61,7 +62,7 @@ impl Finding {
         Finding { subject, difference, first: None, stops: true }
     }
 
-    /// Whether the set cannot count on this replica.
+    /// Whether this finding makes the replica not ready.
     pub(crate) const fn is_unready(self) -> bool {
         self.stops && !matches!(self.difference, Difference::Theirs(..))
     }
@@ -154,7 +155,7 @@ impl Differences {
         sample: Vec<(Decree, u64)>,
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
-        // A member that sends no checksums has stopped because it differs from the others, and reports that itself.
+        // An empty sample means that the sender has stopped because it has diverged. The sender reports that itself.
         if sample.is_empty() {
             return;
         }
@@ -162,7 +163,8 @@ impl Differences {
         self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
     }
 
-    /// Drops samples after a change of the members, which an earlier release leaves out of its checksum. Known differences are kept.
+    /// Drops the peers' samples after a membership change, because an earlier release leaves such changes out of its checksum. Known
+    /// differences are kept.
     pub(crate) fn enter(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
@@ -177,7 +179,8 @@ impl Differences {
         Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
     }
 
-    /// The sample that includes this decree and reaches back furthest. Empty if there is none, or another such sample contradicts it.
+    /// Among the peers' samples of hashes that include `decree`, returns the sample that starts earliest. Empty if there is none, or if
+    /// another of these samples contradicts it.
     pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
@@ -192,7 +195,8 @@ impl Differences {
     /// Compares this replica's checksums with the other members' last samples. This replica may have executed more since those arrived.
     pub(crate) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
         for peer in self.peers.values_mut() {
-            // A sample that begins inside the known range of a difference may miss its first decree.
+            // Only a sample that begins before the known range of a difference can narrow that range. Any other sample
+            // may miss the first differing decree.
             let begins_before = |first| peer.sample.iter().any(|(at, _)| *at < first && own(*at).is_some());
             match (compare(&own, &peer.sample), &mut peer.different) {
                 (Some(Comparison::Same(first, last)), None) => {

@@ -1,10 +1,10 @@
-//! What the members remember of each other's directories [V7-46].
+//! Detects outdated member directories, from what the members remember about their peers [V7-46].
 //!
-//! A directory cannot tell that it is outdated: that its member has since voted from another directory, or that it is an old copy. The
-//! other members can. Each directory takes a higher generation when it gets the right to vote, and reports how far its log reaches. The
-//! others refuse a member that returns with a lower generation or with less in its log, and tell it why. It then catches up before it
-//! votes. If a machine is restored from a snapshot that includes its memory, the replica does not restart. So a member's messages are also
-//! compared with its earlier reports.
+//! A replica cannot tell that its directory is an old copy, or that its member has since voted from another directory. The other members
+//! can. Each directory has a counter, its *generation*, which rises whenever the member gets the right to vote. Members report their
+//! generation and how far their log reaches. If a member returns with a lower generation or a shorter log, the others refuse it and tell it
+//! why. That member then catches up before it votes. A machine restored from a memory snapshot does not restart its replica, so a member's
+//! messages are also compared with its earlier reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 /// An upper bound for generations, above any real decree. It keeps a peer's value from overflowing the next generation.
 const MAX_GENERATION: u64 = 1 << 62;
 
-/// What a member has reported of its log: a committed decree that is durable there, and the [rank](Reach::rank) of the ballot of its
-/// newest entry at that time, or 0.
+/// Another member's report about its log: a committed decree that is durable there, and the [rank](Reach::rank) of the newest entry's
+/// ballot (0 if unknown).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Held {
     pub(crate) decree: Decree,
@@ -47,7 +47,7 @@ struct Known {
 
 #[derive(Debug)]
 pub(crate) struct Generations {
-    /// This directory's generation, and the highest one that another member remembers of this member.
+    /// The generation of this directory, and the highest generation that any peer remembers for this member.
     own: u64,
     remembered: Option<u64>,
     /// The highest generation and log position that another member has expected, and that this directory did not have.
@@ -58,7 +58,8 @@ pub(crate) struct Generations {
     /// The other members of the configuration, and what is known of them.
     peers: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Known>,
-    /// For each member, the directory that has reported the remembered generation since this replica started.
+    /// For each member, the id of the directory from which it reported its remembered generation. Covers only reports
+    /// since this replica started.
     directories: BTreeMap<MemberId, DirectoryId>,
     /// What still has to be written to the identity file: a new generation, or only the progress of a member.
     has_new_generation: bool,
@@ -72,7 +73,7 @@ impl Generations {
             let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
             (stored.member, Known { demand, incarnation: stored.incarnation })
         };
-        // A loss that the member already knows of does not show that its directory is outdated.
+        // Include the entries that the member knows it has lost, so that a known loss does not make its directory look outdated.
         let (reach, missing) = (core.reach(), core.has_held());
         Generations {
             own: record.generation,
@@ -116,7 +117,8 @@ impl Generations {
             return false;
         }
         (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Reach::ALL);
-        // The newest decree exceeds any earlier generation that no member has reported. A founder has no earlier generation to exceed.
+        // The new generation also exceeds the newest decree, and so any earlier generation that no peer has reported. A founder has no
+        // earlier generation, and needs no new one.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
             self.own =
                 self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(MAX_GENERATION) + 1;
@@ -124,8 +126,8 @@ impl Generations {
         true
     }
 
-    /// Records what another member remembers of this member. Returns whether that reveals a loss that this directory did not know of.
-    /// `reach` is how far the log reaches now.
+    /// Records what a peer remembers about this member. Returns whether that reveals a loss of data that this member did not know of.
+    /// `reach` is the current end of the log.
     pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder, reach: Reach) -> bool {
         let (decree, reach) = match reminder.held_in_this_run {
             Some(held) => (held, reach),
@@ -147,20 +149,21 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// The minimum generation and log position for the caller's directory. A second directory of the same member needs the next generation,
-    /// unless the first has generation 0: that is a founder, which may only have lost its identity file.
+    /// The minimum generation and log position that the caller's directory must have. If the member now uses a
+    /// different directory, the generation must be higher than the remembered one. Generation 0 is exempt: it belongs
+    /// to a founder, which may only have lost its identity file.
     fn demand(&self, caller: &Caller) -> Option<Demand> {
         let Demand { generation, held } = self.members.get(&caller.member)?.demand;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
         Some(Demand { generation: generation + u64::from(is_second && generation > 0), held })
     }
 
-    /// Whether the last report of the caller's member comes from the caller's own process.
+    /// Whether the last stored report for this member came from the same process as `caller`.
     fn has_reported(&self, caller: &Caller) -> bool {
         self.members.get(&caller.member).is_some_and(|known| known.incarnation == caller.incarnation)
     }
 
-    /// Whether the caller has started with a lower generation, or with less in its log, than is remembered of its member.
+    /// Whether the caller has started with a lower generation or a shorter log than this replica remembers for that member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(VotingStatus::Sound { generation, began_with }) = caller.voting_status else { return false };
         // For a member of an earlier release, only the length of its log is known.
@@ -170,8 +173,8 @@ impl Generations {
             && self.demand(caller).is_some_and(|demand| !demand.is_met_by(generation, reach))
     }
 
-    /// Whether this message shows less in the caller's log than the same process has reported. The message may merely be late, so only the
-    /// caller can tell whether its directory is outdated. Either way, the message must not count.
+    /// Whether this message shows a shorter log than the sending process has reported before. Such a message must be ignored. It may merely
+    /// be delayed, so only the sender can tell whether its directory is outdated.
     pub(crate) fn has_shrunk(&self, caller: &Caller, message: &Message) -> bool {
         let (decree, linked_ballot) = match (message, message.kind()) {
             (Message::Vote(vote), _) => (vote.decree(), vote.is_linked().then(|| vote.ballot().id)),
@@ -184,15 +187,17 @@ impl Generations {
             _ => return false,
         };
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return false };
-        // Only linked votes are sure to have no lower ballot than those before them.
+        // Only with linked votes (protocol version 7) is an entry's ballot never below that of earlier entries. Other
+        // ballots are not compared.
         let ballot = linked_ballot.map_or(u64::MAX, |number| u64::from(number) << 32 | u64::from(u32::MAX));
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
-        // A late announcement may have brought back an earlier generation of this process.
+        // Compare only the log position, because a delayed announcement may have reset the caller's generation to an earlier value.
         let is_less = |demand: Demand| !demand.is_met_by(generation.max(demand.generation), reach);
         self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
     }
 
-    /// Adds the generation and log position that are remembered of the caller's member to `reminder`. Returns false if there are none.
+    /// Adds to `reminder` the generation and log position that this replica remembers for the caller. Returns false if
+    /// it remembers nothing.
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Demand { generation, held }) = self.demand(caller) else { return false };
         (reminder.generation, reminder.ballot) = (generation, Some(held.ballot));
@@ -227,7 +232,7 @@ impl Generations {
         self.has_new_generation |= self.members.remove(&member).is_some();
     }
 
-    /// Whether the identity file lacks a new generation or, with `counts_progress`, the progress of a member.
+    /// Whether the identity file needs a write to store a new generation. With `counts_progress`, a peer's new log position also counts.
     pub(crate) const fn is_unwritten(&self, counts_progress: bool) -> bool {
         self.has_new_generation || (self.has_progress && counts_progress)
     }

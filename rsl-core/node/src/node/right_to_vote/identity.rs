@@ -28,7 +28,8 @@ const LIST_DELAYS: u32 = 5;
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
 struct Write {
-    /// The claim about the set's identity that this write makes durable, so that the agreement on that identity can continue.
+    /// The `SetClaim` (this member's position on the set's identity) that is being written. The agreement on the identity continues once
+    /// the claim is durable.
     claim: Option<SetClaim>,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct IdentityState {
     announced: (bool, Option<Decree>),
     /// The decree of the last checkpoint that the engine has ordered.
     saving: Option<Decree>,
-    /// With a provisional identity: the checkpoint for which a write of the file was ordered last [V7-48].
+    /// The checkpoint that last triggered a write of the identity file. Used only while the identity is provisional [V7-48].
     bound_to: Option<Decree>,
     /// The history hashes that the source of a checkpoint has reported.
     pub(crate) copying: Vec<(Decree, u64)>,
@@ -125,8 +126,8 @@ impl IdentityState {
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
-    /// Whether the replica was given other members for this configuration than the directory has voted with. The replica then does not
-    /// participate in that configuration, and uses the given list only to find a later configuration [V7-54].
+    /// Whether the replica was started with a list of members that differs from the list with which it has voted in this configuration. If
+    /// so, it does not participate in this configuration, and uses the given list only to find a later configuration [V7-54].
     pub(crate) fn has_other_list_for(&self, configuration: u32) -> bool {
         self.files.has_other_list && configuration <= 1
     }
@@ -167,7 +168,7 @@ impl IdentityState {
         actions.push(self.announce(core));
     }
 
-    /// Whether the directory may leave its set for the sender's set, because a script has deleted its logs and checkpoints [V7-55].
+    /// Whether this member may switch to the sender's set, because a script has deleted this member's logs and checkpoints [V7-55].
     pub(crate) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
@@ -177,9 +178,9 @@ impl IdentityState {
         self.record.is_provisional
     }
 
-    /// Whether the directory gives up its provisional identity for `set`. The members choose another identity when they are swapped a
-    /// second time, unless enough of them still have the first identity. A set that was restored from copies of legacy directories has a
-    /// provisional identity too, so only a proof of the same history counts [V7-48].
+    /// Whether this member replaces its provisional set identity with `set`. Members that are swapped a second time choose a new identity,
+    /// unless enough of them still have the first. But a different set, restored from copies of legacy directories, also has a provisional
+    /// identity. So the sender must prove that it has the same history [V7-48].
     pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder, committed: Decree) -> bool {
         let agrees = |stated: Statement| {
             let history = self.history.lock();
@@ -194,7 +195,7 @@ impl IdentityState {
             && self.machine.is_outvoted_by(set)
     }
 
-    /// Makes the directory forget its former set, and join `set`.
+    /// Makes this member leave its former set and join `set`.
     pub(crate) fn leave_for(&mut self, now: Instant, set: SetId, core: &Engine, actions: &mut Vec<Action>) {
         let is_provisional = self.record.is_provisional;
         self.record = self.record.identity.into();
@@ -205,7 +206,8 @@ impl IdentityState {
         self.adopt(now, set, core, actions);
     }
 
-    /// The features that a member announced last, even before this replica restarted. A silent member keeps them [V7-56].
+    /// The features that a member announced last. They are remembered while that member is silent, and across restarts
+    /// of this replica [V7-56].
     pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);
@@ -228,8 +230,9 @@ impl IdentityState {
         self.record.past.resumes_pipelining
     }
 
-    /// Until this member has voted, records the founders that it or other members have met. A founder that has run may have committed
-    /// entries while this member was cut off, and a founder whose directory was wiped must be told that it has run [V7-54].
+    /// Records which founders this member or its peers have seen running, until this member first votes. Such a founder
+    /// may have committed entries while this member was cut off. If that founder's directory is wiped, the founder must
+    /// be told that it has run before [V7-54].
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
             let (heard, stated) = self.machine.founders_met();
@@ -244,13 +247,14 @@ impl IdentityState {
         }
     }
 
-    /// The founders that are recorded as met, or 0 if they were recorded for another list of members.
+    /// The founders that are recorded as having been seen running. 0 if that record is for another list of members.
     fn founders_met(&self) -> u64 {
         let (list, met) = self.record.met;
         if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
     }
 
-    /// Whether a member whose log may be incomplete may found a set, judged by its own past and by the listed members' reports [V7-54].
+    /// Whether this member, whose log may be incomplete, may found a set. That depends on its recorded past and on the
+    /// listed members' reports [V7-54].
     pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
         if !self.record.past.has_met_history
@@ -267,7 +271,8 @@ impl IdentityState {
             Founding::ListsDiffer => stated,
             _ if self.has_other_list_for(self.configuration.number) => Founding::ListsDiffer,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            // Another founder may have begun without seeing the existing history. If the log has entries, all members must answer anyway.
+            // Require answers from all members, because another founder may have started without seeing the existing history. If the log
+            // has entries, all members must answer anyway.
             Founding::Open | Founding::From(_)
                 if (past.has_met_history || misses_founder) && core.reached().0.ballot == Ballot::EMPTY =>
             {
@@ -277,7 +282,7 @@ impl IdentityState {
         }
     }
 
-    /// This replica's statement of its current configuration and history.
+    /// Builds the `Statement` that describes this replica's configuration and history to other members.
     pub(crate) fn statement(&self, core: &Engine, history: &History) -> Statement {
         let (mut statement, past) = (Statement::default(), &self.record.past);
         statement.incarnation = self.machine.announcement().incarnation;
@@ -320,7 +325,7 @@ impl IdentityState {
         is_unwritten.then(|| self.generations.note_unwritten());
     }
 
-    /// Records and announces what a turn of the engine has changed, before any vote of that turn is logged or sent.
+    /// Updates the identity record and the announcement after the engine has run. Called before any resulting vote is logged or sent.
     pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
         is_due.then(|| self.remember_releases());
         let ((newest, number), has_other_voting_status) = (core.reached(), self.generations.follow(core));
@@ -339,7 +344,7 @@ impl IdentityState {
                 other.display()
             );
         }
-        // A wrong list of members is never recorded: the others refuse it, so the replica reaches none of these roles.
+        // A wrong list of members is never recorded: the other members refuse a replica with such a list, so it never reaches these roles.
         let works = has_founded || matches!(core.role(), Role::Preparing | Role::Secondary | Role::Primary);
         let has_voted = is_sound
             && has_own_list
@@ -354,7 +359,7 @@ impl IdentityState {
         );
         let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
         (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
-        // Pipelining keeps a legacy program out of the directory for good.
+        // With pipelining, the legacy library can never use this directory again, so the identity stops being provisional.
         let is_provisional = ballot.is_some() && (self.record.is_provisional || past.has_legacy_member());
         if std::mem::replace(&mut self.record.is_provisional, is_provisional) != is_provisional {
             self.generations.note_unwritten();
@@ -403,7 +408,8 @@ impl IdentityState {
         self.write_first();
     }
 
-    /// The next step of the agreement on the set's identity, or a write of what this replica remembers of the other members.
+    /// Returns the next action, if any: a step towards agreeing on the set's identity, or a write of the identity file
+    /// with new facts about the peers.
     pub(crate) fn step(
         &mut self,
         now: Instant,

@@ -13,13 +13,13 @@ use crate::types::Position;
 /// A change of one of the directory's small files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataWrite {
-    /// Removes the mark of `rsl vouch`, which has been used and must not cover a later loss.
+    /// Removes the marker file of `rsl vouch` after its use, so that it cannot also apply to a later loss of data.
     ForgetVouch,
     /// The directory lacks its history up to this position. `None`: the directory lacks nothing.
     Returning(Option<Position>),
-    /// The directory has none of its history, and joins another set.
+    /// The member has lost all of its history, and is joining another set.
     ForgetHistory,
-    /// No vote has to be learned again.
+    /// The member has no more lost log entries to fetch again.
     Relearned,
     /// The identity file has new contents, on which the next actions depend.
     Identity,
@@ -57,7 +57,7 @@ impl MetadataWrite {
 pub(crate) struct DirectoryMetadata {
     return_mark: Option<Position>,
     pub(crate) is_vouched: bool,
-    /// The mark of `rsl vouch` was used after the last check of the files began, so that check may still report it.
+    /// The marker file of `rsl vouch` was used after the last check of the files began, so that check may still report the marker.
     pub(crate) has_used_vouch: bool,
     has_relearned: bool,
     /// The writes for the next batch, and the number of those that are not durable yet.

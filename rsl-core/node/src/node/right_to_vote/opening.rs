@@ -61,7 +61,7 @@ pub(crate) fn open_identity(
     let current =
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
     let (is_cleaned, newest) = examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
-    // A script has deleted the other member's history, and this member has never used the directory, so it counts as empty.
+    // The directory counts as empty if it belonged to another member, and a script has deleted that member's history.
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
     is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
     let Some(mut record) = known.filter(|_| !is_reused) else {
@@ -113,7 +113,8 @@ pub(crate) fn open_identity(
              (see docs/RECOVERY.md#an-old-directory)",
             known.member
         );
-        // The mark of the loss is written first: after a crash, only the old identity would show that the mark is needed.
+        // Mark the log as incomplete before replacing the identity. After a crash in between, only the old identity
+        // shows that this marker is needed.
         directory.disown().map_err(failed)?;
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
         (record.generation, record.members) = (0, Vec::new());
@@ -157,7 +158,7 @@ fn examine_history(
         )
     };
     let owner = known.map_or(own, |known| known.identity.member);
-    // A directory restored from a backup also has another member's checkpoint, but has never run.
+    // A directory restored from a backup also holds another member's checkpoint, but no replica has ever run in it.
     let has_run = known.is_some_and(|known| known.past.voted_in > 0)
         || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
@@ -178,9 +179,9 @@ pub(crate) enum GivenList {
     Fits,
     /// The given list adds members to a set with one member.
     GrowsSoleMember,
-    /// The given list lacks a recorded member, or differs while the directory has a checkpoint. A checkpoint that can be
-    /// loaded names the members itself. Otherwise the list may belong to a later configuration, so the replica starts, but
-    /// only to ask for that configuration.
+    /// The given list lacks a recorded member, or it differs from the recorded list and the directory has a checkpoint. If a checkpoint can
+    /// be loaded, its members are used. Otherwise the given list may belong to a later configuration, so the replica starts, but only to
+    /// ask for that configuration.
     Other,
 }
 

@@ -1,7 +1,7 @@
 //! The check of each message before the engine gets it [V7-27].
 //!
-//! The receiver judges the sender by what it has said about itself on the connection: first its set, address and list of members, then its
-//! history, then its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
+//! The receiver checks what the sender has announced on the connection: first its set, address and list of members, then its history, then
+//! its directory. If any of these does not match, the receiver drops the sender's messages and tells it why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,8 +54,8 @@ impl Refusals {
             && refused_at.is_some_and(|at| now.since(*at) < REFUSAL_LIFETIME)
     }
 
-    /// Whether to drop an outgoing invitation, because this replica is a duplicate of a member that runs elsewhere. An empty member would
-    /// adopt the duplicate's list, and with it the wrong address [V7-27].
+    /// Whether to drop an outgoing invitation because another replica runs under this member id at another address. A recipient with an
+    /// empty directory would adopt this replica's list of members, which has the wrong address [V7-27].
     pub(crate) fn withholds(&self, now: Instant, message: &Message) -> bool {
         self.elsewhere_at.is_some_and(|at| now.since(at) < REFUSAL_LIFETIME && message.kind() == Kind::Join)
     }
@@ -66,7 +66,7 @@ impl Refusals {
 struct Arrival<'a> {
     from: Origin,
     member: MemberId,
-    /// `None` if the sender states nothing about itself, like a legacy member.
+    /// What the sender has announced about itself. `None` if it announces nothing, as a legacy member does.
     caller: Option<Caller>,
     /// The sender runs at the address of `member`.
     is_there: bool,
@@ -92,7 +92,7 @@ impl Member {
         machine.set_adrift(is_adrift);
         machine.set_asking_list(now < identity.asks_list_until);
         let mut passed = machine.check(now, view(&cx.core), &from, &message, announcement);
-        // A directory with a state on disk never changes its set, because its store would keep the state of the former set.
+        // A member with a state on disk never switches to another set, because its store would still hold the former set's state.
         if passed == Err(Refusal::OtherSet)
             && let Some(set) = machine.caller(&from, member).and_then(|caller| caller.settled)
             && identity.may_leave_for(&from, &message)
@@ -133,11 +133,13 @@ impl Member {
         let is_of_set = if machine.is_peer(member) { is_there } else { has_set() };
         let arrival = Arrival { from, member, caller, is_there, is_of_set, statement };
         if let Err(refusal) = passed {
-            // The engine counts no unlisted replica, but a founder has to know that such a replica is calling.
+            // Messages from unlisted replicas still go to the engine. They count towards no majority, but a founder
+            // must know that such a replica exists.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
             self.refuse(cx, &arrival, &message, refusal, actions);
-            // A question without a member id is answered, so that another set sees whom it has asked. A duplicate of a member gets only a
-            // plain status, because the answer to a numbered question would count as a vote.
+            // An anonymous status query is answered, so that a replica of another set sees whom it has reached. A
+            // sender that uses a member's id from another address gets only a plain status, because the answer to a
+            // numbered query would count towards a majority.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
                 cx.events.push(Event::Message { from, message });
@@ -171,7 +173,7 @@ impl Member {
         }
         self.hear_history(cx, now, &arrival, arrival.statement, Vec::new());
         let held = match &message {
-            // The newest record does not count: if it is torn, the member drops it when it restarts.
+            // The member's newest record does not count as durable, because a restarting member drops a torn last record.
             Message::VoteAccepted(ack) if cx.core.is_primary() && ack.ballot == cx.core.promised() => {
                 Some(Held {
                     decree: ack.decree.previous().min(cx.core.passed()),
@@ -211,7 +213,8 @@ impl Member {
         }
     }
 
-    /// Whether a directory without a set may process this message. It adopts the sender's set before it accepts any record [V7-45].
+    /// Whether a replica that belongs to no set yet may process this message. The replica adopts the sender's set
+    /// before it accepts any record [V7-45].
     fn may_take_from(
         &mut self,
         cx: &Context,
@@ -242,8 +245,8 @@ impl Member {
         checksums: Vec<(Decree, u64)>,
     ) {
         let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
-        // A refusal can be the first message of a connection, and is then attributed to the member's last process. Its true sender may
-        // be of another set, which has taken over the address.
+        // A refusal that is the first message on a connection is attributed to the member's last known process. So check the incarnation:
+        // the real sender may belong to another set that has taken over the address.
         let is_author =
             |caller: &Caller| statement.is_none_or(|stated| stated.incarnation == caller.incarnation);
         let Some(caller) = arrival.caller.filter(is_author).filter(|_| has_sample && arrival.is_of_set)
@@ -253,8 +256,8 @@ impl Member {
         let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-            // Only the differences between these checksums matter. The offset keeps them from beginning with 0, which marks
-            // a resumable hash.
+            // Add 1 to each checksum, because a sample that starts with 0 would be taken for a history hash that can be resumed.
+            // Comparisons use only the differences between checksums, so they are unaffected.
             None => history
                 .since_change(checksums)
                 .into_iter()
@@ -276,8 +279,9 @@ impl Member {
         }
     }
 
-    /// Checks the history and the directory of a sender that has passed the identity check, and what its `message` for the engine shows
-    /// of its log. Remembers `held`, which the sender has reported [V7-46].
+    /// Checks that a sender has the same history as this replica, and that its directory is not outdated. The log
+    /// position in `message` is checked too. The sender must have passed the identity check. Remembers `held`, the
+    /// durable position that the sender has reported [V7-46].
     fn check_past(
         &mut self,
         cx: &Context,
@@ -290,7 +294,8 @@ impl Member {
             return Ok(());
         }
         let identity = &mut self.identity;
-        // Until a connection has named its process, its messages are attributed to the member's last process, which may have ended.
+        // Until the sender has identified itself on this connection, its messages are attributed to the member's last
+        // known process, which may have ended.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
@@ -329,15 +334,17 @@ impl Member {
         }
         let has_lost_identity = |caller: Caller| caller.settled.is_none() && caller.supplement.is_some();
         match refusal {
-            // A sender without an identity ignores refusals from members that it does not list. An invitation gives it the identity.
+            // Let the engine answer with an invitation, which carries the set's identity. Without that identity, the sender ignores
+            // refusals from members that are not on its list.
             Refusal::OldDirectory if kind == Kind::JoinRequest => {
                 cx.events.push(Event::Message { from, message: message.clone() })
             }
-            // A sender that has lost its identity file needs answers to adopt the set's identity, and heeds the refusal only then.
+            // A sender that has lost its identity file ignores refusals until it has adopted the set's identity again.
+            // It needs status responses for that.
             Refusal::OldDirectory if arrival.caller.is_some_and(has_lost_identity) => {
                 self.answer_only(cx, from, message)
             }
-            // No answer is sent, because a member of an earlier release would act on it despite its outdated directory.
+            // Send no answer: a sender of an earlier release would act on the answer although its own directory is outdated.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => self.answer_only(cx, from, message),
             _ if member.is_empty() => {}
@@ -406,7 +413,8 @@ impl Member {
             if let Some(caller) =
                 arrival.caller.as_mut().filter(is_sender).filter(|_| summary.held > Decree::ZERO)
             {
-                // Secondaries seldom query each other, so the caller's voting status may date from before the set began.
+                // The cached voting status may date from before the set was founded, because secondaries seldom query each other. The
+                // summary is newer, so it replaces that status.
                 if caller.voting_status == Some(VotingStatus::InDoubt) {
                     caller.voting_status = Some(VotingStatus::Sound {
                         generation: summary.generation,
@@ -436,7 +444,7 @@ impl Member {
         }
     }
 
-    /// Handles the result of another member's check of this replica.
+    /// Handles a `Reminder`, in which another member reports whether it accepts this replica, and what it remembers about this replica.
     fn take_reminder(&mut self, cx: &mut Context, now: Instant, arrival: &Arrival<'_>, reminder: &Reminder) {
         self.hear_history(cx, now, arrival, reminder.statement.as_ref(), Vec::new());
         let (member, identity) = (arrival.member, &mut self.identity);
@@ -444,20 +452,21 @@ impl Member {
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
         }
-        // A member of an earlier configuration may merely have missed this replica's move, and then needs this replica's invitation.
+        // Ignore this refusal from a member in an earlier configuration. That member may just have missed this replica's change of address,
+        // and then needs an invitation from this replica.
         if reminder.refusal == Some(Refusal::Elsewhere) && theirs >= cx.core.reached().1 {
             self.refusals.elsewhere_at = Some(now);
         } else if reminder.refusal == Some(Refusal::OtherHistory) && cx.members.contains(member) {
             self.refusals.other_history_at.insert(member, now);
         }
-        // A member with another history cannot show that this directory is old, unless it is in a later configuration.
-        // The reminder's own hashes are compared too, because it may be the first that this replica hears of the sender's process.
+        // A sender with a different history cannot prove this directory outdated, unless the sender is in a later configuration. The hashes
+        // in the `Reminder` are compared too, because it may be the first message from that process.
         let states_other = |stated: Statement| cx.state.history.lock().differs_from(&stated.history);
         let is_apart = theirs <= cx.core.reached().1
             && (self.summaries.differences.of(member).is_some()
                 || reminder.statement.is_some_and(states_other));
         if !is_apart && identity.generations.is_outdated_by(reminder, cx.core.reach()) {
-            // A replica that already knows that its log may be incomplete reports why it waits, so it needs no alert.
+            // No alert is needed if the replica already knows that its log may be incomplete, because it already reports that.
             if !cx.core.must_relearn() {
                 cx.reports.tell_outdated(now, member);
             }
@@ -506,7 +515,7 @@ impl Member {
         cx.events.push(Event::Message { from, message });
     }
 
-    /// Has the engine answer a plain status query. The sender's id is removed, so that the engine does not take it for a member.
+    /// Lets the engine answer a plain status query. The sender's id is removed, so that the engine does not treat the sender as a member.
     fn answer_only(&mut self, cx: &mut Context, from: Origin, message: &Message) {
         if message.kind() == Kind::StatusQuery {
             let message = Message::StatusQuery(Header { member: MemberId::EMPTY, ..*message.header() });

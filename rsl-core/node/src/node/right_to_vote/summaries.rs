@@ -20,7 +20,7 @@ pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) const MAX_CHECKSUMS: usize = 256;
 const MAX_CLIENT_ADDRESS: usize = 4096;
 
-/// The last summary for one member.
+/// The last `Summary` message that was sent to one member.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     /// The process that the summary was sent to.
@@ -28,7 +28,7 @@ struct Sent {
     /// The last committed decree, and the decree that the summary named as durable.
     decrees: (Decree, Decree),
     at: Instant,
-    /// Since when this replica has received no summary from that process.
+    /// The start of the period in which the recipient has sent no summary to this replica.
     silent_since: Instant,
 }
 
@@ -58,7 +58,7 @@ impl Summaries {
         self.sound.retain(|member| members.contains(*member));
     }
 
-    /// How this replica differs from other members, unless a majority agrees with it [V7-47].
+    /// Describes how this replica has diverged from other members. `None` if it has not, or a majority agrees with this replica [V7-47].
     pub(crate) fn difference(&self) -> Option<String> {
         self.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
     }
@@ -85,18 +85,18 @@ impl Summaries {
         }
     }
 
-    /// Updates the decree that the next summaries report as durable. `is_logged` means that every record is durable.
+    /// Updates the durable decree that the next `Summary` messages report. `is_logged` means that every log record is durable.
     pub(crate) fn update_held(&mut self, core: &Engine, is_logged: bool) {
         if core.must_relearn() {
             self.held = Decree::ZERO;
         } else if is_logged {
-            // The newest record does not count: if it is torn, the replica drops it when it restarts.
+            // The newest record does not count as durable, because a restarting replica drops a torn last record.
             self.held = core.passed().min(core.accepted().previous());
         }
     }
 
-    /// Sends a summary to each process that has not had one. A periodic turn also sends one to each other process for which there is news,
-    /// and probes the members that have not answered lately on an open connection.
+    /// Sends a first `Summary` to each new peer process. On a periodic turn, also sends a summary to each peer whose last summary is out of
+    /// date, and probes connected members that have not answered lately.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context,
@@ -163,7 +163,8 @@ impl Summaries {
             _ => None,
         };
         if let Some((subject, decrees)) = identity.differs() {
-            // A stopped replica keeps only findings about the answers, because they show the first command that differs.
+            // A replica that has stopped after diverging keeps only the findings about answers, because they identify
+            // the first command that differs.
             findings.retain(|finding| {
                 finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
             });

@@ -36,7 +36,8 @@ impl Service {
     /// and asks for it after the minimum pause.
     pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.reproduced()?;
-        // An upgrade waits until this member's state is confirmed. Under load, the digest taken at its startup is too early to confirm it.
+        // An upgrade waits until a digest confirms this member's state. Under load, the digest taken at startup misses later commands, so
+        // another digest is needed.
         let unconfirmed = match self.confirmation {
             Confirmation::Awaits(needed) if self.is_unconfirmed && is_newer(cx, applied) => {
                 Some(needed).filter(|needed| applied.checked_at < applied.changed_at.min(*needed))
@@ -72,18 +73,18 @@ impl Service {
         if is_given {
             self.confirmation = Confirmation::Given;
         }
-        // With a member of an earlier release, or a build with no digest or another kind of digest, the set may never agree on a digest.
+        // The set may never agree on a digest if some member runs an earlier release, has no digest, or computes it differently.
         let is_like_own = |report| {
             digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
         };
-        // If this member has delegated its digests, its state may have been wrong for a long time. So the voters with the same build still
-        // check that state [V7-65].
+        // If this member has left its digests to others, its state may have been wrong unnoticed for a long time. So it must still be
+        // compared with the voters that run the same build [V7-65].
         let awaits_check = last_delegated > reproduced && shared.can_be_judged.load(Ordering::Relaxed);
         let gives_none = |member: &MemberId| {
             peers.links.is_earlier_release(*member)
                 || self.report_of(*member).is_some_and(|report| !is_like_own(report) && !awaits_check)
         };
-        // The set cannot agree either while its new members need a first checkpoint to form a majority.
+        // The set also cannot agree on a digest while it has no majority because its new members still need a first checkpoint.
         let is_first_needed = cx.files.current_checkpoint().is_none()
             && cx.state.configuration.lock().number > 1
             && self.served_at.is_some_and(|at| now.since(at) >= FIRST_AGREEMENT_TIMEOUT);
@@ -101,7 +102,8 @@ impl Service {
         })
     }
 
-    /// Records whether a checkpoint has failed at all members from which a primary could copy it, so that a waiting caller can give up.
+    /// Records whether saving has failed at every member from which the primary could copy a checkpoint, so that a
+    /// waiting caller can give up.
     pub(super) fn note_failed_saves(&self, cx: &Context) {
         let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
         let reports = reports.filter(|(_, report)| offers_checkpoints(report));

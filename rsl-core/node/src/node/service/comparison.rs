@@ -38,7 +38,8 @@ impl Comparison {
         self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
     }
 
-    /// Compares the other members' checksums with this replica's. Each exchange of command checksums narrows a span.
+    /// Compares the other members' answer checksums with this replica's. Each exchange of per-command checksums narrows the range that
+    /// contains the first difference.
     fn compare_answers(
         &mut self,
         now: Instant,
@@ -80,8 +81,8 @@ impl Comparison {
         applied.command_checksums.only(span?)
     }
 
-    /// The most serious difference in the newest digests that this replica has in common with each other member. If a majority has another
-    /// digest than this replica, nothing is returned, because the log will soon record that digest.
+    /// Compares the newest digest that this replica shares with each other member, and returns the most serious difference. Returns nothing
+    /// if a majority disagrees with this replica, because the log will soon record the majority's digest.
     fn compare_states(
         &mut self,
         now: Instant,

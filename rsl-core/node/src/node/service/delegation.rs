@@ -13,7 +13,7 @@ use crate::shared::{Applied, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 use crate::types::{Decree, Instant, RareBranch};
 use crate::wire::ServiceReport;
 
-/// The secondaries get this many times the duration of their last digest to take the next one and to catch up again.
+/// The time that secondaries get to take a digest and catch up again, as a multiple of their last digest's duration.
 const CATCH_UP: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) struct Delegation {
     last: Option<(Decree, Instant)>,
     /// Since when a delegated digest has waited to be recorded in the log, and the decree of the newest recorded digest at that time.
     unrecorded: Option<(Instant, Decree)>,
-    /// An operator waits for this member's own digest after this decree.
+    /// An operator is waiting for this member to take a digest itself, at some point after this decree.
     ordered_after: Option<Decree>,
     /// The decree of a delegated digest, if this member has to make up for it by taking a later digest itself.
     owed: Option<Decree>,
@@ -37,7 +37,8 @@ impl Delegation {
         self.owed
     }
 
-    /// Whether the other voters have finished the delegated digest, and `times` times its duration has passed since.
+    /// Whether the other voters have finished the delegated digest, and the time since then is at least the digest's
+    /// duration multiplied by `times`.
     pub(super) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
         applied.delegated.is_none() || (applied.unrecorded().is_none() && self.rest.has_lasted(times))
     }
@@ -94,7 +95,8 @@ impl Service {
             || self.delegation.ordered_after.is_some()
     }
 
-    /// Decides whether this member would delegate the next digest as primary, and whether it has to make up for the last delegated digest.
+    /// Decides whether this member, as primary, leaves the next digest to the secondaries. Also decides whether it must take a digest
+    /// itself to make up for the last delegated one.
     pub(super) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
@@ -120,8 +122,8 @@ impl Service {
         }
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
-        // A secondary may hang, or only be saving. The limit is shorter if another secondary has finished its digest, and
-        // waits to publish a checkpoint.
+        // The wait for the digest is limited, because a secondary may be hung instead of just saving. The limit is shorter if another
+        // secondary has finished its digest, and is waiting to publish a checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
             || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));

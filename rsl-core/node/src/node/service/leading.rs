@@ -23,23 +23,23 @@ const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
-    /// The version that all members have, if the set has a lower one.
+    /// The version of the service that all members support, if that is higher than the set's current version.
     higher_version: Option<u32>,
     version_at: Instant,
-    /// The decree of the agreed digest that all members have to reproduce before the version rises.
+    /// The decree of the agreed digest that all members must match before the set's version is raised.
     to_reproduce: Option<Decree>,
     /// The record that the log still lacks. `submitted` has the last submitted record, and the earliest time to submit it again.
     unrecorded: Option<Kind>,
     submitted: (Option<Kind>, Instant),
     /// The members need another digest, and enough time has passed since the last digest.
     is_check_due: bool,
-    /// While a request for a digest is under way: the decree of the previous such request. The duration of the pending digest decides when
-    /// the next digest is due.
+    /// The decree of the previous digest request, set while a new request is pending. The next digest cannot be scheduled until the
+    /// duration of the pending digest is known.
     checks_after: Option<Decree>,
-    /// A member has restarted and loaded its state since the last digests.
+    /// Some member has restarted and loaded its state since the members last took a digest.
     has_new_process: bool,
     check_at: Instant,
-    /// The decree after which a member waits for a digest, and the last such decree for which a digest was demanded.
+    /// The decree after which some member needs a digest, and the last such decree for which the primary has requested one.
     awaited_after: Option<Decree>,
     demanded_after: Option<Decree>,
 }
@@ -131,7 +131,7 @@ impl Service {
             self.leading.submitted = (Some(record), now + REPEAT_PAUSE);
         }
         if !cx.state.request_queue.is_open() {
-            // The requests of an ended term may be lost.
+            // Forget the pending digest requests, because they may have been lost when this member stopped leading.
             (self.leading.checks_after, self.leading.demanded_after) = (None, None);
             return;
         }

@@ -73,7 +73,7 @@ const MAX_REASON_CHARS: usize = 400;
 pub enum Order {
     /// All members take a digest of their state. Only the primary accepts this order.
     Check,
-    /// The time of the set becomes the time of a majority of the clocks. Only the primary accepts this order.
+    /// Reset the time of the set to the time shown by a majority of the clocks. Only the primary accepts this order.
     ResetTime,
     /// This replica gives up its state, and copies that of another member.
     TakeState(MemberId),
@@ -94,7 +94,7 @@ pub struct ServiceStatus {
     pub states_differ: bool,
     /// By how many seconds the clock here is ahead of the majority. `None` while too few clocks are known.
     pub skew: Option<f64>,
-    /// How far the time of the set is ahead of the majority.
+    /// How far the time of the set is ahead of the majority's clock.
     pub time_ahead: Option<Duration>,
 }
 
@@ -104,7 +104,7 @@ struct Heard {
     report: ServiceReport,
 }
 
-/// The last report for one member.
+/// The last report that was sent to one member.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     /// The process that the report was sent to.
@@ -116,10 +116,11 @@ struct Sent {
     /// The report contained the clock of a majority.
     has_majority: bool,
     has_failed_proof: bool,
-    /// The decree of the newest digest, and the decree after which this member wants another digest. A checkpoint waits for these reports.
+    /// Two values that a checkpoint may wait for: the decree of the newest digest, and the decree after which this
+    /// member wants another digest.
     digests: (Option<Decree>, Option<Decree>),
-    /// Whether the state was sound and, while an operator has chosen that state, the last decree at which it matched a digest. The operator
-    /// waits for these reports.
+    /// Two values that an operator waits for: whether the state was reported as sound, and the last decree at which it matched a digest.
+    /// The decree is set only while the operator has chosen this state.
     verdict: (bool, Option<Decree>),
 }
 
@@ -192,8 +193,8 @@ impl Service {
         self.has_news = true;
     }
 
-    /// Handles a report. A report that does not come from its member's address is answered, but not stored. Behind source NAT the members
-    /// rely on these answers, because an answer on the caller's own connection shows who sends it.
+    /// Handles a member's report. A report from another address than the member's is answered, but not stored. Members behind source NAT
+    /// rely on these answers: a member knows who answers on a connection that it has opened itself.
     pub(super) fn take_report(
         &mut self,
         cx: &Context,
@@ -235,7 +236,8 @@ impl Service {
             if known.is_none() {
                 self.leading.note_new_process();
             }
-            // A member that catches up may reach an old command long before the record that declares the command readable.
+            // Use the sender's `readable_through`: while catching up, this member may reach an old command long before the log record that
+            // exempts it from the check for unknown fields.
             cx.state.service.note_readable(readable_through);
             self.heard.insert(member, Heard { at: now, report });
         }
@@ -291,8 +293,8 @@ impl Service {
         self.present = self.connected.iter().copied().filter(is_current).collect();
     }
 
-    /// Answers the members that have asked for a report, and sends a report to each process that has not had one. A periodic turn also
-    /// sends one to each other process for which there is news.
+    /// Answers the members that have asked for a report, and sends a first report to each new peer process. On a periodic turn, also sends
+    /// a report to each peer whose last report is out of date.
     fn send_reports(
         &mut self,
         cx: &Context,
@@ -434,7 +436,7 @@ impl Service {
             Order::TakeState(source) => self.take_state(cx, peers, source),
             Order::ChooseState => self.choose_state(cx, now),
         }?;
-        // A turn follows at once.
+        // Make the event loop run again at once.
         (self.has_news, cx.wants_links) = (true, true);
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! What the primary records in the log about earlier decrees: a digest, or that the commands are readable [V7-58] [V7-53].
+//! Decides what the primary records in the log about earlier decrees: a digest, or that their commands need no check
+//! for unknown fields [V7-58] [V7-53].
 
 use std::collections::BTreeSet;
 
@@ -55,7 +56,7 @@ struct Voters<'a> {
 }
 
 impl Voters<'_> {
-    /// The digest record for the newest decree after `after` whose digest can be recorded.
+    /// The record for the newest digest that is ready to be written to the log. Only decrees above `after` are considered.
     fn newest_record(&self, after: Decree) -> Option<DigestRecord> {
         let all = self.sound.iter().flat_map(|voter| voter.digests).map(|(decree, _)| *decree);
         let decrees: BTreeSet<Decree> = all.filter(|decree| *decree > after).collect();
@@ -73,7 +74,7 @@ impl Voters<'_> {
         self.sound.iter().filter(|voter| voter.has(record)).map(|voter| voter.build).min()
     }
 
-    /// The digest of a majority. Every running voter with an older build has to confirm it.
+    /// The digest that a majority has at this decree, provided that every running voter with an older build has the same digest.
     fn agreed(&self, decree: Decree) -> Option<DigestRecord> {
         self.sound.iter().find_map(|candidate| {
             let record = candidate.record(decree, Basis::Majority)?;
@@ -87,8 +88,8 @@ impl Voters<'_> {
         })
     }
 
-    /// The digest of the oldest build that only newer builds contradict. `None` while a voter's digest is missing, because that digest
-    /// might still complete a majority.
+    /// The digest of the oldest build for which all disagreeing voters run newer builds. `None` while a voter's digest is missing, because
+    /// that digest might still complete a majority.
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
         let records: Option<Vec<DigestRecord>> =
             self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
@@ -103,15 +104,15 @@ impl Voters<'_> {
 }
 
 impl Service {
-    /// The record that the log lacks, if any.
+    /// The record (a digest, or `Readable`) that the primary should add to the log next, if any.
     pub(super) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
         let (own, own_state) = (cx.settings.engine.member, self.state_report(cx, applied));
         let ids = || cx.members.voters().map(|node| node.id);
         let majority = ids().count() / 2 + 1;
         let reports = || ids().filter_map(|member| self.report_of(member));
         if applied.agreement.kind.is_none() {
-            // A process that has replayed a command may run a build that has dropped a field of that command. Until a majority has
-            // restarted, a member that does not know a field is treated as outdated instead.
+            // A restarted member may replay a command with a build that has removed one of the command's fields. So commands are declared
+            // readable once a majority has restarted after them. Until then, a member that meets an unknown field counts as outdated.
             let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
             let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
             starts.sort_unstable();

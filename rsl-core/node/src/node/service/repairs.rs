@@ -29,7 +29,7 @@ pub(super) struct Repairing {
     counts: bool,
     leads: bool,
     has_proposed: bool,
-    /// Execution was told to lag behind a fetch of votes.
+    /// Execution has been told to stay behind the log entries that are being fetched, because a later entry may order a skip.
     reads_ahead: bool,
     /// The decree of the last skipped command after which this replica has asked for a checkpoint.
     asked_after: Decree,
@@ -97,7 +97,8 @@ impl Service {
         self.repairing.has_order = true;
     }
 
-    /// Restarts on the member's own state, which an operator has chosen after all. The source of the copy may be gone for good.
+    /// Cancels the order to copy another member's state, and restarts with this member's own state, which an operator has now chosen. The
+    /// other member may be gone for good.
     pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
         let order =
             cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
@@ -109,7 +110,7 @@ impl Service {
         }
     }
 
-    /// The command that this replica waits to skip, and the members that have not yet reported the same wait.
+    /// The command that this replica is waiting to skip, and the members that have not yet reported that they are waiting to skip it too.
     pub(super) fn awaited_skip(&self, cx: &Context) -> Option<(CommandPosition, Vec<MemberId>)> {
         let pending =
             cx.state.service.repairs.lock().pending.clone().filter(|_| cx.state.progress.lacks_state());
@@ -117,7 +118,7 @@ impl Service {
         let own = cx.settings.engine.member;
         let waits =
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
-        // `without` counts only if a majority waits, because otherwise a majority may have applied the command.
+        // The members in `without` are ignored only if a majority is waiting to skip the command. Otherwise a majority may have applied it.
         let is_majority = cx.members.has_majority(|member| member == own || waits(member));
         let is_gone = |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
         let members = cx.members.nodes.iter().map(|node| node.id);
@@ -158,7 +159,8 @@ impl Service {
         }
     }
 
-    /// Reads the skips and records in a committed vote, before the application gets any decree of the same turn.
+    /// Reads the skip orders and other records about earlier decrees from a committed vote. Runs before the application gets any decree
+    /// from the same loop iteration.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context, vote: &Vote) {
         if cx.state.service.read_ahead(vote) {
             // The order to skip reaches the repairs file before the log shows it as committed, so no replay executes the command.
@@ -176,7 +178,7 @@ impl Service {
         }
     }
 
-    /// Filters the engine's work for the application in a term without a state, in which the primary only proposes the skip. Returns
+    /// Filters the work for the application while this replica is primary without a state, only to propose skipping a command. Returns
     /// whether `apply` must be dropped.
     pub(crate) fn leads_without_state(&mut self, cx: &mut Context, apply: &mut Apply) -> bool {
         match apply {
@@ -211,7 +213,7 @@ impl Service {
         }
     }
 
-    /// The command that all members wait to skip.
+    /// The position of the command to skip, once all members are waiting to skip that command.
     pub(crate) fn agreed_skip(&self, cx: &Context) -> Option<CommandPosition> {
         let (position, missing) = self.awaited_skip(cx)?;
         (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
@@ -248,12 +250,13 @@ impl Service {
         self.follow_choice(cx);
         let (state, repairing) = (&cx.state, &mut self.repairing);
         let lacks_state = state.progress.lacks_state();
-        // This replica's vote may be needed to commit the skip, or for the source of its copy to learn what is committed.
+        // This replica votes although it has no state. Its vote may be needed to commit the skip, or to let the member that it copies from
+        // find out what is committed.
         let waits = lacks_state && state.service.repairs.lock().pending.is_some();
         if waits && !mem::replace(&mut repairing.counts, true) {
             cx.events.insert(0, Event::CountsWithoutState);
         }
-        // A state has arrived during a term of which the application was never notified, so the replica restarts.
+        // Restart if a state has arrived while this replica is primary, because the application was never notified of that promotion.
         restarts |= repairing.leads && !lacks_state;
         let mut repairs = state.service.repairs.lock();
         // Asks for a checkpoint after the skip, so that a member that joins from that checkpoint never executes the command.

@@ -1,4 +1,4 @@
-//! The time since the last digest, in multiples of that digest's duration. It keeps slow digests rare [V7-49].
+//! Tracks the time since the last digest, relative to how long that digest took, so that slow digests are taken less often [V7-49].
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ pub(super) const ROUTINE_PAUSE: u32 = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Rest {
-    /// The number of the last digest, how long it took, and when the loop noticed its end.
+    /// The sequence number of the last digest, how long the digest took, and when the event loop noticed that it had finished.
     number: u64,
     took: Duration,
     since: Instant,
@@ -18,7 +18,7 @@ pub(super) struct Rest {
 }
 
 impl Rest {
-    /// A higher `number` means a later digest.
+    /// Records a digest and its duration, if `number` is higher than that of the last recorded digest.
     pub(super) const fn update(&mut self, number: u64, took: Duration, now: Instant) {
         if number > self.number {
             (self.number, self.since) = (number, now);

@@ -29,7 +29,8 @@ impl Service {
         if mem::replace(&mut self.rollout.offered, offered) != offered {
             cx.events.insert(0, Event::Offers(offered));
         }
-        // A newer build offers its own checkpoint if it has no other.
+        // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A newer build that has no older
+        // checkpoint offers its own, which this build cannot load.
         let reports = || self.connected.iter().map(|member| self.report_of(*member));
         let has_source =
             self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
@@ -40,8 +41,8 @@ impl Service {
         }
     }
 
-    /// Whether this build can load the state of a member, as far as that is known. A build that is too old for the set tries to load the
-    /// state, and then stops.
+    /// Whether this build can load the state of `member`, as far as is known. If this build is too old for the set's version, the replica
+    /// attempts the load anyway, and then stops.
     pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
         self.report_of(member).is_none_or(|report| {

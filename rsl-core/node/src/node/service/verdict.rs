@@ -1,6 +1,6 @@
 //! Handles a state that contradicts a digest in the log, and an operator's choice of the right state [V7-58].
 //!
-//! The log of such a member is right, so it keeps voting. It only stops serving, leading and saving.
+//! A member with such a state still has a correct log, so it keeps voting. It only stops serving, leading and saving.
 
 use std::mem;
 use std::time::Duration;
@@ -22,9 +22,10 @@ const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Judging {
     asks_again_at: Instant,
-    /// When the operator's choice of this member expires, and the decree after which that choice needs a digest.
+    /// Set while an operator has chosen this member's state as correct: when that choice expires, and the decree after
+    /// which a digest is needed.
     choice: Option<(Instant, Decree)>,
-    /// Whether the state is refuted, as last reported to the engine.
+    /// Whether the state contradicts a digest in the log, as last reported to the engine.
     is_refuted: bool,
     has_verdict: bool,
 }
@@ -71,7 +72,8 @@ impl Service {
         Ok(())
     }
 
-    /// Tells the engine and the readers what the log says about the state, and carries out an operator's choice.
+    /// Tells the engine and the readers whether the state matches the digests in the log, and carries out an operator's
+    /// choice of the correct state.
     pub(super) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
         self.judging.choice.take_if(|(until, _)| now >= *until);
         let (verdict, to_save) = {
@@ -109,8 +111,9 @@ impl Service {
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }
 
-    /// The member that an operator currently has chosen, if it has the digest of this decree and a state that this build can load. An old
-    /// record alone must not make a member give up its state, because a new build may contradict it for another reason.
+    /// The member whose state an operator has currently chosen as correct, if that member has the digest of this decree
+    /// and this build can load its state. An old choice in the log is not enough to replace a state, because a new
+    /// build may contradict that digest for another reason.
     fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
             self.report_of(*member).is_some_and(|report| {

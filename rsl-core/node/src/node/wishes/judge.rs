@@ -8,7 +8,8 @@ use crate::wire::admin::{Edit, MAX_LISTED};
 
 const RESTATE: &str = "cancel that change, or state all wanted members";
 
-/// The lists of members that a configuration holds. Their cookies omit the encoded wish (the target of an unfinished change).
+/// The lists of members in a configuration. The target of an unfinished change is encoded in the configuration cookie,
+/// and is removed from the cookies here.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lists {
     pub(crate) number: u32,
@@ -77,7 +78,8 @@ impl Lists {
             Edit::Set(nodes) => {
                 check_list(nodes).map_err(Misfit::Wrong)?;
                 members.nodes = nodes.iter().map(|node| spelt(present, node)).collect();
-                // Scripts for release 1.1.0 cancel by stating the voters, and do not mean to lose the non-voting members.
+                // Scripts written for release 1.1.0 cancel a change by listing the original voters. That must not
+                // remove the non-voting members.
                 let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
                 if self.has_wish && is_same(&members, &voters) && !is_same(&members, wanted) {
                     return Ok(before.clone());
@@ -89,7 +91,7 @@ impl Lists {
                     let why = format!("there is a member {} already", node.id);
                     return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
                 }
-                // The edit continues the addition of a member that has no vote yet.
+                // An unfinished change is already adding this member, which is still non-voting. The edit continues that change.
                 _ => {
                     let place = self.place(node.id)?;
                     members.nodes[place] = spelt(present, node);
@@ -131,7 +133,7 @@ impl Lists {
         format!("there is no member {id}: the members are {}", names(&self.present.nodes))
     }
 
-    /// Refuses an edit that drops a new voter from an unfinished change in which that voter is to replace others.
+    /// Refuses an edit that would drop a new voter from an unfinished change, if that voter is meant to replace other members.
     fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
         let is_dropped = |node: &&Node| !votes(&self.present, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
@@ -204,7 +206,7 @@ pub(super) fn is_same(one: &MemberSet, other: &MemberSet) -> bool {
     one.nodes.len() == other.nodes.len() && one.nodes.iter().all(has)
 }
 
-/// Whether these members are what the edit asks for. Always false for a cancellation, whose result only the set knows.
+/// Whether `members` already reflects the edit. Always false for a cancellation, because its result cannot be derived from the edit alone.
 #[must_use]
 pub fn is_met(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| {

@@ -19,28 +19,28 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
-/// The round number of the last note received from each member.
+/// The round number of the last `MemberNote` received from each member.
 type Rounds = Vec<(MemberId, u64)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The term of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<(Term, bool)>,
-    /// The rounds that the primary had received at some moment of this term. It confirms them once a majority has followed
-    /// it after that moment.
+    /// A pending confirmation: the term, a moment in it, and the `MemberNote` rounds received until then. The primary confirms those rounds
+    /// once a majority has shown that it still followed this primary after that moment.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
-    /// Since when a step has been due. The step needs messages from after this moment, because a member may have died just before.
+    /// When the next step became due. Only messages after this moment show that a member is alive, because it may have died just before.
     due_since: Option<Moment>,
     /// The term in which this primary has begun a handover, and when.
     handed_over: Option<(Term, Instant)>,
 }
 
-/// What the primary tells the others.
+/// The primary's report to the other members on the progress of a membership change.
 #[derive(Debug, Default)]
 pub(super) struct PrimaryReport {
     pub(super) obstacle: Option<Obstacle>,
-    /// The member whose offered list is held up by `obstacle`.
+    /// The member whose requested change of the members is blocked by `obstacle`.
     pub(super) asker: Option<MemberId>,
     pub(super) confirmed: Rounds,
 }
@@ -53,7 +53,7 @@ impl Leading {
         }
     }
 
-    /// Whether the primary needs notes from all members.
+    /// Whether the primary needs a `MemberNote` from every member.
     pub(super) const fn is_asking(&self) -> bool {
         self.due_since.is_some() || self.confirming.is_some()
     }
@@ -70,7 +70,7 @@ impl Leading {
             self.confirmed.clear();
             return PrimaryReport::default();
         }
-        // An offer names the configuration that it is based on, so the primary notices any change since the offer was made.
+        // A member's proposed list names the configuration that it is based on. Lists based on any other configuration are ignored.
         let offers = notes.fresh(now).filter(|(_, note)| note.configuration == lists.number);
         let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
         let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
@@ -152,7 +152,8 @@ impl Leading {
             self.due_since = Some(since);
             return Obstacle::Changing;
         }
-        // An earlier release would show the recorded list of wanted members to the application, as a part of the configuration cookie.
+        // The wanted members are recorded only if all releases support that. An earlier release would pass the list to the application as a
+        // part of the configuration cookie.
         let knows_wishes = |node: &Node| {
             let was_asked =
                 lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
@@ -160,7 +161,8 @@ impl Leading {
         };
         let votes_alone = |nodes: &[Node]| nodes.iter().all(|node| node.is_voting() == (node.id == own));
         let (nodes, obstacle) = match step {
-            // A sole voter's digest always wins, so this is the last chance to compare its state with another member's [V7-65].
+            // Once this member is the only voter, no other member can contradict its digest. So its state must be
+            // checked before this step [V7-65].
             Step::Change(nodes)
                 if !is_forced && votes_alone(&nodes) && !cx.state.service.may_give_state() =>
             {
@@ -176,7 +178,8 @@ impl Leading {
                 }
                 return Obstacle::Changing;
             }
-            // The offer is recorded by a change that keeps the present members, unless the offer's caller is about to be refused.
+            // While the step has to wait, commit the wanted list with a change that keeps the present members. Skip that if the obstacle is
+            // about to make the request fail.
             Step::Wait(obstacle) => match (&obstacle, offer) {
                 (Obstacle::Checkpoint | Obstacle::CatchUp(_), Some(_)) => {
                     (lists.present.nodes.clone(), obstacle)
@@ -201,8 +204,8 @@ impl Leading {
                 .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
                 .is_ok()
             {
-                // The change may wait in the queue beyond the next poll. Submitting it twice would erase the wanted members
-                // in the next configuration.
+                // Remember the submission, because the change may still be queued at the next poll. A second submission would erase the
+                // list of wanted members in the next configuration.
                 self.proposed = Some((term, true));
             }
         }

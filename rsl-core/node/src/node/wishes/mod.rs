@@ -62,8 +62,8 @@ pub(super) struct Wishes {
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
     needs_checkpoint: bool,
     copies_at: Instant,
-    /// The decree of the change after which the set has neither an unfinished change nor a non-voting member. Cleared when a
-    /// checkpoint is requested.
+    /// The decree of the membership change that left the set with no unfinished change and no non-voting member.
+    /// Cleared when a checkpoint is requested.
     plain_from: Option<Decree>,
 }
 
@@ -85,7 +85,7 @@ impl Poll<'_> {
         self.notes.of(self.now, self.status.current_primary?, self.lists.number)
     }
 
-    /// What the change of the members waits for, according to the primary's last note.
+    /// What the change of the members waits for, according to the primary's last `MemberNote`.
     fn obstacle(&self) -> Obstacle {
         match (self.primary_note(), self.status.current_primary) {
             (Some(note), _) => note.obstacle.clone().unwrap_or(Obstacle::Changing),
@@ -106,8 +106,8 @@ impl Poll<'_> {
         }
     }
 
-    /// Reports the state of each requested change to its caller. Returns the offer for the oldest request that the
-    /// configuration has not recorded.
+    /// Reports the progress of each requested change to its caller. Returns the proposal to send to the primary, for the oldest request
+    /// that is not committed yet.
     fn follow(&self, all: &mut Vec<Open>, takes_part: bool) -> Option<WishOffer> {
         let Poll { now, own, status, lists, notes, .. } = *self;
         let view = View {
@@ -196,7 +196,7 @@ impl Wishes {
         self.needs_checkpoint
     }
 
-    /// Accepts an operator's request for other members.
+    /// Accepts an operator's request to change the members.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
         self.open.push(Open::new(wish, self.notes.round + 1, now));
         self.poll_at = Some(now);
@@ -219,7 +219,8 @@ impl Wishes {
         self.leading.note_change(&cx.core, command);
     }
 
-    /// Sends this member's note to the others and, at the primary, takes the next step. `is_ready`: the set can count on this replica.
+    /// Sends this member's `MemberNote` to the others. The primary also takes the next step of the membership change. `is_ready` is this
+    /// replica's readiness.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context,
@@ -230,14 +231,16 @@ impl Wishes {
     ) {
         let Wishes { lists, notes, open, leading, plain_from, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
-        // The callers see the primary's last report, also if this member is the primary.
+        // Start from this member's previous `MemberNote`, so that local callers see the primary's last report even if
+        // this member is the primary.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
         notes.round += 1;
         let mut echo = note.echo.take().unwrap_or_default();
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        // Members that do not take turns at saving checkpoints may all save at once, and none of them could lead then.
+        // Unless the members take turns, they may all save checkpoints at once, and none could lead. So a saving member
+        // then reports that it is not ready.
         let is_saving = !cx.settings.engine.saves_in_turn && (status.saving || plain_from.is_some());
         note.is_ready = status.state_configuration == lists.number && is_ready && !is_saving;
         note.echo = Some(echo.clone());
@@ -281,11 +284,11 @@ impl Wishes {
         self.open_way_back(cx, status);
     }
 
-    /// Asks for a checkpoint after the last list of members that only this library understands, so that a legacy program
-    /// would not replay such a list.
+    /// Requests a checkpoint once the list of members is readable by the legacy library again. After a rollback, that library then replays
+    /// no list that it cannot read.
     fn open_way_back(&mut self, cx: &mut Context, status: &Status) {
         let role = status.role;
-        // A member that saves starts no election, so the checkpoint waits for the first vote of the configuration.
+        // Delay the checkpoint until the new configuration has its first log entry, because a member starts no election while it is saving.
         let has_begun = status.accepted.ballot != Ballot::EMPTY;
         let decree =
             self.plain_from.take_if(|_| has_begun && matches!(role, Role::Primary | Role::Secondary));

@@ -1,7 +1,7 @@
-//! The notes that the members send each other during a change of the members, and what can be concluded from them [V7-56].
+//! The `MemberNote` messages (notes) that the members exchange during a membership change [V7-56].
 //!
-//! Each note has the number of its *round*, and repeats the last round that its sender has received from each member. So a member can tell
-//! that a note was written after a given moment of its own, without comparing clocks.
+//! Each note has a sequence number, its *round*, and echoes the last round that its sender has received from each member. From the echo, a
+//! member can tell that a note was written after one of its own notes, without comparing clocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::engine::Status;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{Echo, MemberNote};
 
-/// How long a member's note stays valid.
+/// How long a received `MemberNote` stays valid.
 const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 
-/// A point in time at this member, as a round, a clock reading and a decree. Another member can use any of the three to show that it was
-/// alive after that point.
+/// A point in time at this member, given as a `MemberNote` round, a clock reading and a decree. Any of the three can show that another
+/// member was alive after that point.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     round: u64,
@@ -25,9 +25,10 @@ pub(super) struct Moment {
 #[derive(Debug)]
 pub(super) struct Notes {
     own: MemberId,
-    /// The round of this member's last note. Rounds begin at a random number, so that replies to an earlier process do not count.
+    /// The sequence number (round) of this member's last `MemberNote`. It starts at a random value, so that replies to
+    /// an earlier process do not count.
     pub(super) round: u64,
-    /// The last note of each member, this one included.
+    /// The last `MemberNote` of each member, including this member, and when it arrived.
     last: BTreeMap<MemberId, (Instant, MemberNote)>,
 }
 
@@ -49,26 +50,27 @@ impl Notes {
         fresh.map(|(member, (_, note))| (*member, note))
     }
 
-    /// The fresh note of a member in this configuration.
+    /// The last `MemberNote` from `member`, if it has not expired and belongs to configuration `number`.
     pub(super) fn of(&self, now: Instant, member: MemberId, number: u32) -> Option<&MemberNote> {
         let (at, note) = self.last.get(&member)?;
         (now.since(*at) < NOTE_LIFETIME && note.configuration == number).then_some(note)
     }
 
-    /// The last round of each member with a fresh note. A release without rounds has 0.
+    /// The last round number received from each member whose `MemberNote` has not expired. It is 0 for a release that
+    /// sends no round numbers.
     pub(super) fn heard(&self, now: Instant) -> Vec<(MemberId, u64)> {
         self.fresh(now)
             .map(|(member, note)| (member, note.echo.as_ref().map_or(0, |echo| echo.round)))
             .collect()
     }
 
-    /// Whether `rounds` contains a round of this member that is `round` or later.
+    /// Whether `rounds` acknowledges this member's `MemberNote` with the number `round`, or a later note.
     fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
         rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
     }
 
-    /// Whether a primary has said, from this round and time on, that no configuration after `number` is committed. Release 1.1.0 confirms
-    /// nothing, so its note counts as soon as it arrives.
+    /// Whether a primary has confirmed that no configuration after `number` is committed. The confirmation must not be older than `round`
+    /// and `since`. Release 1.1.0 sends no confirmations, so its `MemberNote` counts on arrival.
     pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
         self.last.iter().any(|(member, (at, note))| {
             note.configuration <= number

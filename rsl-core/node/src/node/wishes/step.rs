@@ -10,15 +10,15 @@ pub(super) struct Facts<'a> {
     pub(super) has_checkpoint: bool,
     /// No handover has timed out in this term.
     pub(super) may_hand_over: bool,
-    /// The caller has stated a whole list.
+    /// The caller has given a complete list of members, instead of an edit of one member.
     pub(super) is_list: bool,
     /// The member has the state, and is the primary or has acknowledged a vote lately.
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
-    /// The first member is not known to miss the messages of the second.
+    /// Whether the first member receives the second member's messages. True unless the opposite is known.
     pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
     /// The member may vote, and has applied nearly everything.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// The members may all save at once, and the given member has said that it is not ready.
+    /// Whether the given member has reported that it is not ready, in a set whose members may all save checkpoints at once.
     pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
     /// The member is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
@@ -75,7 +75,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     }
     let early = ids(&next, |node| (facts.is_early)(node.id));
     if !early.is_empty() {
-        // With an early release in the set, joiners vote at once. That is harmless if the others form a majority without them.
+        // Some member's release does not support non-voting members, so new members vote at once. That is harmless if the existing members
+        // form a majority without the new ones.
         for node in next.nodes.iter_mut().filter(|node| !present.contains(node.id)) {
             *node = node.voting(votes(wanted, node.id));
         }
@@ -87,7 +88,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     if !joiners.is_empty() {
         return if facts.has_checkpoint { change(next) } else { Step::Wait(Obstacle::Checkpoint) };
     }
-    // With an early release in the set, nothing records which voters have just joined. So a change to a whole list waits for all voters.
+    // If some member's release lacks non-voting members, nothing records which voters have just joined. So a request that gives the whole
+    // list waits for all voters.
     let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.is_early)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
@@ -107,7 +109,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     }
 }
 
-/// What keeps the voters of `next` from electing a primary: one of them has to be in touch with a working majority.
+/// The reason why the voters of `next` could not elect a primary, if any. At least one voter must be connected to a
+/// majority of working voters.
 fn obstacle(
     present: &MemberSet,
     next: &MemberSet,
@@ -124,7 +127,7 @@ fn obstacle(
     let could_win = |node: &Node| {
         works(node.id) && next.has_majority(|member| works(member) && are_in_touch(node.id, member))
     };
-    // Unchanged voters need no check, because they have to commit the change itself.
+    // If the voters stay the same, no check is needed: committing the change already requires a majority of them.
     if (next.voters().all(stays) && next.voters().count() == present.voters().count())
         || next.voters().any(could_win)
     {

@@ -1,4 +1,4 @@
-//! A wish (a caller's request for other members) at the member that has accepted it. That member checks the wish against the newest
+//! Handles a requested membership change (a `Wish`) at the member that received the call. That member checks the request against the newest
 //! configuration, offers it to the primary, and watches its progress [V7-56].
 
 use std::fmt;
@@ -15,12 +15,12 @@ use crate::wire::{Obstacle, WishOffer};
 /// A change is refused only after an obstacle has lasted this long, because a new primary has not heard from all members yet.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The progress of a wish, which is a request for other members.
+/// The progress of a requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WishState {
     /// Only this member knows the request, and would forget it at a restart.
     Offered(Obstacle),
-    /// The request is committed, so each primary continues it.
+    /// The request is committed, so any later primary continues the change.
     Recorded(Obstacle),
     /// The set has the wanted members, and the members that the edit names are ready.
     Done,
@@ -33,7 +33,7 @@ pub enum WishState {
 /// Makes the application's cookie for these members.
 pub type CookieMaker = Box<dyn Fn(&MemberSet) -> Bytes + Send>;
 
-/// A change of the wanted members.
+/// A request to change the members of the set.
 pub struct Wish {
     /// What changes.
     pub edit: Edit,
@@ -61,10 +61,10 @@ pub(super) struct View<'a> {
     pub(super) own: MemberId,
     pub(super) status: &'a Status,
     pub(super) lists: &'a Lists,
-    /// What the primary waits for, and whose offer it considers.
+    /// What the primary is waiting for, and the member whose requested change it is working on.
     pub(super) obstacle: Obstacle,
     pub(super) asker: Option<MemberId>,
-    /// Whether the primary has said, after this round and time, that this member knows the newest configuration.
+    /// Whether the primary has confirmed, since the given `MemberNote` round and time, that this member knows the newest configuration.
     pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// This replica is the primary or follows one.
@@ -75,12 +75,13 @@ pub(super) struct View<'a> {
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) wish: Wish,
-    /// The first round and time after the call. `None` once the primary has confirmed this member's configuration.
+    /// The round number of the first `MemberNote` after the call, and the time of the call. `None` once the primary has confirmed that this
+    /// member knows the newest configuration.
     unconfirmed: Option<(u64, Instant)>,
     /// What this member has offered last: the edit itself or, for `Edit::Set` and `Edit::Cancel`, the resulting list.
     goal: Option<Edit>,
     is_recorded: bool,
-    /// Since when the primary has reported an obstacle for which the request is refused if it lasts.
+    /// When the primary began to report the blocking obstacle. The request is refused if the obstacle lasts too long.
     blocked_since: Option<Instant>,
 }
 
@@ -108,7 +109,7 @@ impl Open {
         let mut members = match lists.judge(&self.wish.edit) {
             Ok(members) => members,
             Err(Misfit::Already(_)) if self.wish.is_repeated => lists.wanted.clone(),
-            // Wait instead of refusing: another member has offered a change, which the configuration may be unable to record.
+            // Wait instead of refusing: another member has requested a change that may not show in the configuration yet.
             Err(_) if view.asker.is_some_and(|asker| asker != view.own) => return self.wait(view, false),
             Err(misfit) => return WishState::Invalid(misfit.into()),
         };
@@ -124,7 +125,7 @@ impl Open {
         let is_reviewed =
             |id| self.wish.is_forced || self.wish.newcomers.iter().any(|(member, _)| *member == id);
         if members.nodes.iter().any(|node| !lists.knows(node) && !is_reviewed(node.id)) {
-            // The member was in the set at the review, and another change has removed or moved it since.
+            // The member was in the set when the request was checked, but another change has since removed or moved it.
             return WishState::Refused(Obstacle::Replaced);
         }
         if let Some(cookie) = &self.wish.cookie {
@@ -142,7 +143,8 @@ impl Open {
         state
     }
 
-    /// Waits for the primary, or gives up if the primary's obstacle lasts. `is_considered` means that the obstacle concerns this request.
+    /// Waits for the primary, or gives up if the primary reports an obstacle for too long. `is_considered` means that
+    /// the obstacle concerns this request.
     fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
         let is_blocked = match obstacle {
             Obstacle::EarlierPrimary(_) => true,
@@ -164,7 +166,7 @@ impl Open {
 /// The progress of a request whose `goal` is already part of the wanted members.
 fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let View { status, lists, own, .. } = *view;
-    // A whole list may keep a member that is down, so such a request waits only for the local member.
+    // `Edit::Set` may keep a member that is down, so that edit waits only for the local member to become ready.
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
@@ -174,8 +176,8 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
         // This member has to execute the change first, because the caller may next ask it for the list of members.
         WishState::Recorded(Obstacle::Changing)
     } else if status.role == Role::Inactive {
-        // The caller may stop this member next. Until the new configuration has begun, this member may be the only one that
-        // knows the last step.
+        // Wait until the new configuration has begun. The caller may stop this member next, and until then it may be the only member that
+        // knows of the last change.
         let has_begun = status.defunct >= lists.number.saturating_sub(1);
         if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {

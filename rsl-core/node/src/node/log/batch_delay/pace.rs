@@ -41,7 +41,8 @@ impl Pace {
 
     /// Records that a vote was chosen after the duration `vote`. All earlier votes are then chosen too.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
-        // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would continue to overlap.
+        // Let the estimate rise only slowly. Overlapping votes on a busy disk take longer, and if that looked like a slow network, they
+        // would keep overlapping.
         self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
         while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
     }
@@ -72,7 +73,7 @@ impl Pace {
         let (Some(oldest), Some(newest)) = (self.in_flight.front(), self.in_flight.back()) else {
             return Some(now);
         };
-        // The latency of a slow network varies more than that of a fast one.
+        // The margin grows with the vote's duration, because latency varies more on a slow network.
         let usual = self.quick_vote + self.interval().max(self.quick_vote / 4);
         (now <= *oldest + usual).then(|| *newest + self.interval())
     }
