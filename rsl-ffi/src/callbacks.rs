@@ -22,7 +22,7 @@ use crate::process::exit_policy;
 use crate::streams::{Reader, Writer, rsl_reader, rsl_writer};
 use crate::types::{RSL_EXIT_REASON_SHUTDOWN, rsl_node, rsl_spawn};
 
-/// Takes the primary cookie; valid inside can_become_primary only.
+/// Receives the primary cookie from the application. It is valid only inside can_become_primary.
 pub struct rsl_cookie_sink {
     _opaque: (),
 }
@@ -33,13 +33,14 @@ pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 /// What the application implements. Copied when a machine is created. Every callback gets the ctx of the machine first,
 /// must return normally, and may call the machine's request and query functions.
 ///
-/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts and
-/// shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by the library or
-/// by rsl_spawn. The main thread runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
-/// notifications of a bootstrap and the first resolve_node for each member of a configuration. Another thread executes and saves, and
-/// others run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
-/// the others may overlap anything on another thread. With the setting apply_on_loop, before_execute, execute_replicated and after_execute
-/// may also run on the thread of the protocol, which the library always makes itself.
+/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
+/// and shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by
+/// the library or by rsl_spawn. The main thread runs can_become_primary, accept_message, notify_status, the aborts of replicated
+/// requests, the notifications of a bootstrap and the first resolve_node for each member of a configuration. Another thread
+/// executes and saves, and others run fast reads. Callbacks with exclusive access run one at a time, and never during a callback
+/// with shared access. Callbacks with shared access may overlap each other. All other callbacks may overlap anything on another
+/// thread. With the setting apply_on_loop, before_execute, execute_replicated and after_execute may also run on the thread of the
+/// protocol, which the library always makes itself.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_callbacks {
@@ -47,13 +48,14 @@ pub struct rsl_callbacks {
     pub struct_size: u32,
     /// RSL_CB_*.
     pub flags: u32,
-    /// X. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not usable; the next older one is then
-    /// tried. The reader belongs to the library. Mandatory.
+    /// Runs with exclusive access. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not
+    /// usable; the next older one is then tried. The reader belongs to the library. Mandatory.
     pub load_state: Option<unsafe extern "C" fn(ctx: *mut c_void, reader_or_null: *mut rsl_reader) -> i32>,
-    /// X. The requests of one decree follow.
+    /// Runs with exclusive access. Called before the requests of a decree are executed.
     pub before_execute: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// X. Executes a request; its bytes are valid during the call. cookie is the request's cookie on the machine where the request was
-    /// submitted, and NULL elsewhere. Set *save_state, which starts as 0, to ask for a checkpoint. Mandatory.
+    /// Runs with exclusive access. Executes a request; its bytes are valid during the call. cookie is the request's cookie on the
+    /// machine where the request was submitted, and NULL elsewhere. Set *save_state, which starts as 0, to ask for a checkpoint.
+    /// Mandatory.
     pub execute_replicated: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -63,21 +65,23 @@ pub struct rsl_callbacks {
             save_state: *mut i32,
         ),
     >,
-    /// X. The requests of the decree are executed.
+    /// Runs with exclusive access. Called after all requests of a decree have been executed.
     pub after_execute: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// Executes a fast read. S if fast reads are serialized; otherwise it may run at any time. Mandatory.
+    /// Executes a fast read. Runs with shared access if fast reads are serialized; otherwise it may run at any time. Mandatory.
     pub execute_fast_read: Option<
         unsafe extern "C" fn(ctx: *mut c_void, request: *const c_void, len: usize, cookie: *mut c_void),
     >,
-    /// X for replicated requests; for fast reads it runs like execute_fast_read. Reports that the request will not be executed with its
-    /// cookie. A replicated request may still be executed without its cookie. Mandatory.
+    /// Returns the cookie of an aborted request. A replicated request may still be executed, but without its cookie. The callback
+    /// has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
     pub abort_request: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
-    /// S. Writes the state. Return 0 to decline; no checkpoint is then saved until rsl_machine_allow_save_state. The writer belongs to the
-    /// library. If the writer fails, as it does when the receiver of the state goes away, return 1: then only this save fails. Mandatory.
+    /// Runs with shared access. Writes the state. Return 0 to decline; no checkpoint is then saved until
+    /// rsl_machine_allow_save_state. The writer belongs to the library. If the writer fails, as it does when the receiver of the
+    /// state goes away, return 1: then only this save fails. Mandatory.
     pub try_save_state: Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer) -> i32>,
-    /// S. A checkpoint of the state after seq is durable in file.
+    /// Runs with shared access. A checkpoint of the state after seq is durable in file.
     pub state_saved: Option<unsafe extern "C" fn(ctx: *mut c_void, seq: u64, file: *const std::ffi::c_char)>,
-    /// S. A checkpoint was copied from another replica; file is NULL when a copy that was asked for found no source.
+    /// Runs with shared access. A checkpoint was copied from another replica; file is NULL when a copy that was asked for found no
+    /// source.
     pub state_copied: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -86,13 +90,15 @@ pub struct rsl_callbacks {
             cookie: *mut c_void,
         ),
     >,
-    /// X. The machine has become primary (1), or is not primary any more (0). Mandatory.
+    /// Runs with exclusive access. The machine has become primary (1), or is not primary any more (0). Mandatory.
     pub notify_status: Option<unsafe extern "C" fn(ctx: *mut c_void, is_primary: i32)>,
-    /// X. The machine has executed everything that was chosen under earlier primaries.
+    /// Runs with exclusive access. The machine has executed everything that was chosen under earlier primaries.
     pub notify_primary_recovered: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
-    /// X. The configuration has changed. If this machine requested the change, cookie is the cookie of that request. Mandatory.
+    /// Runs with exclusive access. The configuration has changed. If this machine requested the change, cookie is the cookie of
+    /// that request. Mandatory.
     pub notify_configuration_changed: Option<unsafe extern "C" fn(ctx: *mut c_void, cookie: *mut c_void)>,
-    /// X. A configuration change that was asked for here will not be notified with its cookie. Mandatory.
+    /// Runs with exclusive access. Returns the cookie of an aborted configuration change that this machine requested.
+    /// notify_configuration_changed will not get that cookie. Mandatory.
     pub abort_change_configuration:
         Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
     /// Returns whether this machine may start an election. A NULL callback means yes.
@@ -162,8 +168,8 @@ impl Machine {
         !self.is_muted() && !is_cancelled()
     }
 
-    /// Abandons a restore that a callback has cancelled. It runs after each callback of a restore, so that the restore
-    /// gets no further than the application has.
+    /// Abandons the restore if a callback has cancelled it. This check follows each callback of a restore, so that the restore
+    /// stops where the application stopped.
     fn leave_cancelled_restore(&self) {
         if is_cancelled() && self.life() == Life::Starting {
             leave();
@@ -181,8 +187,7 @@ impl StateMachine for Machine {
         let handle =
             reader.as_mut().map_or(std::ptr::null_mut(), |reader| (&raw mut *reader).cast::<rsl_reader>());
         born(handle);
-        // If the application takes no more callbacks, the load counts as a success, so that the checkpoint is not
-        // treated as damaged.
+        // If callbacks have been turned off, the load counts as a success, so that the checkpoint is not treated as damaged.
         let loaded = call!(self, load_state(handle), else 1) != 0;
         dead(handle);
         self.leave_cancelled_restore();
@@ -213,8 +218,8 @@ impl StateMachine for Machine {
         // SAFETY: only a replica that starts or runs asks for the position, and the application still takes callbacks.
         let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
-        // Without an answer from the application, no position is reported, because the log before a reported position
-        // may be deleted.
+        // Report a position only if the application has really answered, because the library may delete the log before that
+        // position.
         match position.filter(|_| answers()) {
             Some(position) => Ok(Some(position)),
             None => Err(io::Error::other("the application has failed or is gone")),
@@ -240,7 +245,7 @@ impl StateMachine for Machine {
         let saved = call!(self, try_save_state(handle), else 0) != 0;
         dead(handle);
         self.leave_cancelled_restore();
-        // The state may have been destroyed meanwhile.
+        // The application may have destroyed its state during the save.
         if !saved || !self.listens() || self.has_failed() {
             return SaveAnswer::Refused;
         }

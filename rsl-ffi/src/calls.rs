@@ -15,7 +15,7 @@ use crate::types::rsl_member_view;
 
 /// The request gets a decree of its own.
 pub const RSL_REQ_EXCLUSIVE: u32 = 0x1;
-/// With RSL_REQ_EXCLUSIVE: the last request that this machine takes.
+/// Together with RSL_REQ_EXCLUSIVE: the machine accepts no further request after this one.
 pub const RSL_REQ_LAST: u32 = 0x2;
 
 fn grouping(flags: u32) -> Result<Grouping, Fail> {
@@ -112,8 +112,8 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
     })
 }
 
-/// Submits a read that needs everything that was answered before this call, on any machine of the set. The machine asks a
-/// majority for that and writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
+/// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks
+/// a majority, but writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
 /// exactly one execute_fast_read or, after timeout_ms, abort_request.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.

@@ -8,7 +8,7 @@ use std::ptr;
 use crate::codes::{RSL_E_CALLBACK, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 
-/// The innermost call of this thread that runs callbacks.
+/// The state of the innermost cancellable call on this thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Call {
     None,
@@ -25,7 +25,7 @@ thread_local! {
 /// The panic payload with which [`leave`] unwinds.
 struct Left;
 
-/// Runs a call that its callbacks can cancel. The result is then RSL_E_CALLBACK.
+/// Runs `body` so that the callbacks inside it can cancel it. A cancelled call returns RSL_E_CALLBACK.
 pub(crate) fn cancellable<T>(body: impl FnOnce() -> Result<T, Fail>) -> Result<T, Fail> {
     let outer = CALL.replace(Call::Running);
     let result = catch_unwind(AssertUnwindSafe(body));

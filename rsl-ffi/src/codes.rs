@@ -2,17 +2,17 @@
 
 use std::io;
 
-/// Result of most functions. 0..6 are the legacy RSLResponseCode, 100 and above are response codes of our own, negative
-/// values say that the call itself was wrong or failed; `rsl_last_error` has a text for those. Never renumbered.
+/// Result of most functions. 0..6 are the legacy RSLResponseCode, 100 and above are response codes of our own, negative values say
+/// that the call itself was wrong or failed; `rsl_last_error` describes a negative result. The codes are never renumbered.
 pub type rsl_status = i32;
 
-/// Done. For a request: accepted, its cookie comes back exactly once.
+/// Success. If the call submitted a request, the request was accepted, and its cookie comes back exactly once.
 pub const RSL_OK: rsl_status = 0;
 /// This replica has not yet executed the decree that the fast read needs.
 pub const RSL_FAST_READ_STALE: rsl_status = 1;
 /// This replica is not the primary. For an aborted request: its outcome is unknown.
 pub const RSL_NOT_PRIMARY: rsl_status = 2;
-/// The replica drains or shuts down.
+/// The replica is draining its requests, or is shutting down.
 pub const RSL_SHUTTING_DOWN: rsl_status = 3;
 /// A primary of an earlier bootstrap has been seen.
 pub const RSL_ALREADY_BOOTSTRAPPED: rsl_status = 4;
@@ -20,7 +20,7 @@ pub const RSL_ALREADY_BOOTSTRAPPED: rsl_status = 4;
 pub const RSL_BOOTSTRAP_FAILED: rsl_status = 5;
 /// An argument that the library understands but cannot use: an empty or oversized request, an unusable member set.
 pub const RSL_INVALID_PARAMETER: rsl_status = 6;
-/// Too many bytes of requests wait already; try again later.
+/// The request queue has reached its size limit; try again later.
 pub const RSL_QUEUE_FULL: rsl_status = 100;
 /// A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
 pub const RSL_NOT_FORWARDED: rsl_status = 101;
@@ -38,7 +38,7 @@ pub const RSL_E_ABI: rsl_status = -5;
 pub const RSL_E_CONFIG: rsl_status = -6;
 /// A file operation failed.
 pub const RSL_E_IO: rsl_status = -7;
-/// Files are damaged, or the application refused every state they hold.
+/// Files are damaged, or the application refused to load every saved state.
 pub const RSL_E_CORRUPT: rsl_status = -8;
 /// A port cannot be listened on.
 pub const RSL_E_NETWORK: rsl_status = -9;

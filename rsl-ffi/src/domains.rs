@@ -16,11 +16,11 @@ use crate::types::{rsl_exit_policy, rsl_notify_fn};
 /// notification may itself be the caller, or may wait for the caller.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The exit policy of each machine, by the address of the machine's handle. Only that address is known where the policy
-/// is asked.
+/// The exit policy of each machine, by the address of the machine's handle. The code that consults a policy knows only that
+/// address.
 static POLICIES: Mutex<BTreeMap<usize, ExitPolicy>> = Mutex::new(BTreeMap::new());
 
-/// Held shared during every notification.
+/// Every notification holds this lock for reading.
 static NOTIFYING: RwLock<()> = RwLock::new(());
 
 thread_local! {

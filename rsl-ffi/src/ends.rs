@@ -14,8 +14,8 @@ use crate::guard::{Fail, dead, no_panic};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::waiting::Waiting;
 
-/// How long releasing a running machine waits for the machine to end. The wait is limited, because a callback may hang or wait for the
-/// caller.
+/// The time limit for a running machine to stop when its handle is released. There is a limit because a callback may hang, or wait
+/// for the caller.
 const ABANDONING: Duration = Duration::from_secs(1);
 
 /// Makes a started machine call `attend` when its replica ends.
@@ -26,7 +26,7 @@ pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
             // A final callback has thrown an exception, which must reach the caller, so the process must not end.
             machine.keep_process();
         }
-        // `attend` gets its own thread, because it may end the process, and that waits for other threads.
+        // `attend` gets its own thread, because it may end the process, and ending the process waits for other threads.
         let attend = Box::new(move || no_panic(|| attend(&machine, reason)));
         if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, attend) {
             fatal(&format!("cannot create a thread for the end of a replica: {error}"));
@@ -43,7 +43,7 @@ fn attend(machine: &Machine, reason: StopReason) {
         Life::Idle | Life::Starting | Life::Ending => true,
     };
     match reason {
-        // The application takes no more callbacks and keeps the process, so there is nothing to report.
+        // Callbacks are turned off and the process is to continue, so there is nothing to report.
         _ if machine.is_muted() && keep_process => {}
         StopReason::Unloaded => {
             tracing::info!("the replica was unloaded");
@@ -116,7 +116,7 @@ pub extern "C" fn rsl_unload_all() {
             unload(&machine)?;
         }
         for machine in begun {
-            // This machine ends after all others, so its end is the one that ends the process.
+            // This machine stops after all others, so it is the one that ends the process.
             if let life @ Life::Running { .. } = &mut *machine.life.lock()
                 && std::mem::take(&mut exits)
             {
@@ -217,7 +217,7 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was already released.
     let machine = &unsafe { crate::guard::handle(handle) }?.machine;
     if is_exiting() {
-        // The caller is a destructor of the application during the exit. The end of the process releases everything.
+        // A destructor of the application is calling while the process exits. The exit releases all resources anyway.
         machine.muted.store(true, Ordering::SeqCst);
         return Ok(());
     }

@@ -85,7 +85,7 @@ impl Fail {
     }
 }
 
-/// Runs the body of a function that answers with a status.
+/// Runs the body of an exported function that returns a status.
 pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     match no_panic(body) {
         Ok(()) => RSL_OK,
@@ -106,7 +106,7 @@ pub(crate) fn caught(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     status(|| catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(failed))
 }
 
-/// Runs the body of a function that answers with a value.
+/// Runs the body of an exported function that returns a value instead of a status. Returns `otherwise` if the body fails.
 pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> T {
     no_panic(body).unwrap_or_else(|fail| {
         remember(fail);
@@ -159,7 +159,7 @@ pub(crate) fn outside_process_callback(what: &str) -> Result<(), Fail> {
     if inside_process_callback() { Err(reentrant(what)) } else { Ok(()) }
 }
 
-/// Logs and describes a call that would wait for the callback that makes it.
+/// Logs and returns the error for a call from a callback that would deadlock by waiting for that callback.
 pub(crate) fn reentrant(what: &str) -> Fail {
     tracing::error!("{what} must not be called from this callback");
     Fail::new(RSL_E_REENTRANT, format!("{what} must not be called from this callback"))

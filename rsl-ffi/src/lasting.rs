@@ -20,7 +20,7 @@ static TEXTS: Mutex<Texts> = Mutex::new(Texts::new());
 
 struct Texts {
     kept: BTreeSet<&'static CStr>,
-    /// The bytes that the titles of each file and line have taken.
+    /// For each source file and line: the total size of the titles that are kept for it, in bytes.
     used: BTreeMap<(&'static str, u32), usize>,
 }
 

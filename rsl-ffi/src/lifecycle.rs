@@ -159,8 +159,8 @@ fn failed(error: &StartError, title: &str) -> Fail {
     Fail::new(code, format!("{title}: {error}"))
 }
 
-/// A guard for the time in which a machine starts or replays. When it is dropped, the machine is idle again unless the
-/// start has succeeded.
+/// A guard that is held while a machine starts or replays. Dropping the guard makes the machine idle again, unless the start has
+/// succeeded.
 struct Starting<'a>(&'a Machine);
 
 impl Starting<'_> {
@@ -271,7 +271,7 @@ fn replay(
     let machine = &Arc::clone(machine);
     let _starting = Starting::begin(machine, "replay")?;
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    // After a failure, the replica that `attach` has stored still tells how far the replay has come.
+    // If the replay fails, the replica that `attach` has stored remains, so the caller can still query how far the replay got.
     let replayed = cancellable(|| Ok(run(&application)))?;
     replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
         tracing::error!(%error, "the directory cannot be replayed");

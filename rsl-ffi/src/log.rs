@@ -42,7 +42,7 @@ pub(crate) const LOG_RSL: i32 = 3;
 
 /// How long a thread that logs waits for the disk, or for the reader of standard error.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the end of logging, or of the process, waits for the remaining entries to be written.
+/// How long the library waits for the remaining entries to be written when logging or the process ends.
 const END: Duration = Duration::from_secs(5);
 
 /// A log entry that has not yet been routed to a sink.
@@ -64,12 +64,12 @@ pub(crate) type StandardError = OnceLock<Option<LogThread<String>>>;
 enum Sink {
     /// To standard error, because `rsl_init` was not called [API-11].
     Stderr(StandardError),
-    /// Nowhere [API-12].
+    /// Entries are discarded [API-12].
     Nowhere,
     /// To the application's callback, in place of log files [CABI-29].
     Callback(rsl_log_fn, Context),
-    /// To files. The number is the lowest level that is written for the area RSL. Other areas are written from
-    /// `LEVEL_STATUS` on [API-111].
+    /// Entries go to files. The number is the lowest level that is written for the log area RSL. For other areas, the lowest level
+    /// is `LEVEL_STATUS` [API-111].
     Files(LogThread<Line>, i32),
 }
 
@@ -82,16 +82,16 @@ unsafe impl Send for Context {}
 unsafe impl Sync for Context {}
 
 static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
-/// Each call of the log callback holds this lock shared. It is separate from `SINK`, because the callback may itself
+/// Each call of the log callback holds this lock for reading. The lock is separate from `SINK`, because the callback may itself
 /// replace the sink.
 static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// No sink takes entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
-/// Whether any interface other than `Replicated` has been used. Until then, the sink gets only the warnings that no
-/// replica's own log takes.
+/// Whether any interface other than `Replicated` has been used. While this is false, the process-wide log gets only the warnings
+/// that go to no replica's own log.
 static HAS_USERS: AtomicBool = AtomicBool::new(false);
-/// Warnings, errors and alerts are also notified [CABI-56].
+/// Whether warnings, errors and alerts also go to the application's notify function [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
@@ -110,7 +110,7 @@ pub(crate) fn connect() {
 pub(crate) fn subscribe() {
     static CONNECTED: Once = Once::new();
     CONNECTED.call_once(|| {
-        // A program in Rust that links this crate may have a subscriber of its own, which stays.
+        // A Rust program that links this crate may already have set a subscriber. The call then fails, and that subscriber stays.
         let _ = tracing::subscriber::set_global_default(Entries);
     });
 }
@@ -169,8 +169,8 @@ fn replace(sink: Sink) {
                 thread.join(END);
             }
         }
-        // The application may free the context next. So this waits for the callbacks in progress, unless this thread is
-        // inside one of them.
+        // The application may free the callback's context after this call. So wait for running log callbacks, unless this thread
+        // is inside one.
         Sink::Callback(..) if !LOGGING.get() => drop(IN_CALLBACK.write()),
         Sink::Nowhere | Sink::Callback(..) => {}
     }
@@ -182,7 +182,7 @@ pub(crate) fn remove_notify(address: usize) -> bool {
     NOTIFY.write().0.take_if(|notify| *notify as usize == address).is_some()
 }
 
-/// Tells the application what operators must see [API-112].
+/// Sends the application a notification that is meant for operators [API-112].
 pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
     notify_with(level, log_id, || (lasting(&Escaped(title).to_string()), None));
 }
@@ -297,12 +297,13 @@ const fn level_name(level: i32) -> &'static str {
     }
 }
 
-/// Takes the library's trace events.
+/// The `tracing` subscriber that receives the library's events.
 struct Entries;
 
-/// The target of the span that names a replica. Its id holds the replica's address, so nothing has to be stored.
+/// The `tracing` target of the span that names a replica. The span's id encodes the replica's address, so no table of spans is
+/// needed.
 const REPLICA_SPAN: &str = "rsl_core::replica_span";
-/// The bit that marks a span id which holds the number of the replica's own log instead of an address.
+/// This bit is set in a span id that holds the number of a replica's diagnostic log, instead of the replica's address.
 const OWN_LOG: u64 = 2 << 48;
 
 thread_local! {

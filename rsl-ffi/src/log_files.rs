@@ -21,7 +21,7 @@ const KEPT: usize = 10;
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// How long entries are still appended to a full file after a new file could not be created.
 const RETRY_FILE: Duration = Duration::from_secs(1);
-/// The most bytes of `Name="Value"` pairs in an entry. `MAX_ENTRY` is the most bytes of a whole entry.
+/// The maximum size of the `Name="Value"` pairs in an entry, in bytes. `MAX_ENTRY` limits the whole entry.
 const MAX_TEXT: usize = 1023;
 const MAX_ENTRY: usize = 8 << 10;
 /// 1601-01-01 to 1970-01-01 in units of 100 ns.
@@ -75,7 +75,7 @@ impl LogFiles {
             && self.retry.is_none_or(|at| Instant::now() >= at)
             && let Err(error) = self.next_file()
         {
-            // The old file keeps growing meanwhile.
+            // Until a new file can be created, entries are appended to the old file.
             if self.retry.replace(Instant::now() + RETRY_FILE).is_none() {
                 error_line(&format!("rsl: no new log file: {error}"), 0);
             }
@@ -106,7 +106,7 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Writes the buffer. Bytes that cannot be written stay in the buffer, and a line that finds the buffer full is
+    /// Writes the buffer to the file. Bytes that cannot be written stay in the buffer. While the buffer is full, new lines are
     /// lost.
     pub(crate) fn flush(&mut self) {
         self.flushed = Instant::now();

@@ -32,13 +32,14 @@ unsafe impl Sync for Context {}
 pub(crate) struct Machine {
     pub(crate) table: rsl_callbacks,
     pub(crate) ctx: Context,
-    /// The names and values of `rsl_machine_set`, oldest first.
+    /// The names and values that were passed to `rsl_machine_set`, oldest first.
     pub(crate) settings: Mutex<Vec<(String, String)>>,
     /// Whether the machine's settings begin with the defaults of new services.
     pub(crate) is_new_service: AtomicBool,
-    /// Whether the settings begin with the fast defaults: those defaults of new services that change no callback's contract.
+    /// Whether the settings start from the fast defaults. These are the defaults for new services, except any that change a
+    /// callback's contract.
     pub(crate) has_fast_defaults: AtomicBool,
-    /// `None` for a state in memory.
+    /// The function that makes a state on disk durable. `None` for a state in memory.
     pub(crate) store: Mutex<Option<Store>>,
     /// The replica, from the start of `initialize` on; lock-free to read [CABI-31].
     pub(crate) replica: ArcSwapOption<Replica>,
@@ -46,9 +47,9 @@ pub(crate) struct Machine {
     pub(crate) changed: Condvar,
     /// The address of the machine's handle, for the exit policy.
     pub(crate) handle: AtomicUsize,
-    /// The application gets no more callbacks of this run.
+    /// The application gets no more callbacks until the machine is started again.
     pub(crate) muted: AtomicBool,
-    /// The last callback of this run has begun.
+    /// The machine's last callback, `shut_down`, has begun.
     pub(crate) shuts_down: AtomicBool,
 }
 
@@ -121,7 +122,7 @@ impl Machine {
         self.muted.load(Ordering::SeqCst)
     }
 
-    /// Whether this thread is inside a callback. It then must not wait for the end of the machine, because that end may
+    /// Whether this thread is inside a callback. If so, the thread must not wait for the machine to stop, because stopping may
     /// wait for this thread.
     pub(crate) fn is_inside_callback(&self) -> bool {
         inside_process_callback() || self.with(Replica::is_inside_callback) == Some(true)
@@ -134,7 +135,7 @@ impl Machine {
         }
     }
 
-    /// Waits until nothing runs.
+    /// Waits until the machine is idle.
     pub(crate) fn wait_until_idle(&self, limit: Option<Duration>) {
         let runs = |life: &mut Life| matches!(*life, Life::Running { .. } | Life::Ending);
         match limit {

@@ -17,8 +17,9 @@ pub(crate) fn stop() {
     drop(SERVER.lock().take());
 }
 
-/// The metrics of all machines in the text format of Prometheus: copied, cut to fit, NUL-terminated. Returns the full length
-/// without the NUL, which can grow from call to call. Waits at most a second for machines that are busy.
+/// Copies the metrics of all machines into buffer, in the text format of Prometheus. The text is truncated to fit, and
+/// NUL-terminated. Returns the full length without the NUL, which can grow from call to call. Waits at most a second for machines
+/// that are busy.
 ///
 /// # Safety
 /// `buffer` is NULL or valid for `cap` bytes.

@@ -47,8 +47,8 @@ pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf
     from_bytes(&formatted)
 }
 
-/// Converts a path. A backslash is a separator, except in the part of the path that exists as it is written. Otherwise
-/// a replica whose directory has a backslash in its name would start empty in another directory.
+/// Converts a path. A backslash is treated as a separator, except in the leading part of the path that exists with literal
+/// backslashes. Without that exception, a replica with a backslash in its directory name would start empty in another directory.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Windows")]
 fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {

@@ -26,7 +26,7 @@ impl Drop for Name {
     }
 }
 
-/// The host name for a node with this priority.
+/// Returns the host name as `Bytes`, and registers a non-zero `priority` under the address of those bytes.
 pub(crate) fn attach(mut host_name: Vec<u8>, priority: u32) -> Bytes {
     if priority == 0 {
         return host_name.into();

@@ -194,8 +194,8 @@ pub unsafe extern "C" fn rsl_checksum(data: *const c_void, len: usize) -> u64 {
     guard!(0, [data = bytes(data, len)] { Ok(rsl_core::checksum(data)) })
 }
 
-/// The text for the last negative result on this thread, and since ABI 1.12 for RSL_INVALID_PARAMETER too: copied, cut to fit,
-/// NUL-terminated. Returns its full length without the NUL.
+/// Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a message too, since ABI
+/// 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length without the NUL.
 ///
 /// # Safety
 /// `buffer` is NULL or valid for `cap` bytes.

@@ -113,8 +113,9 @@ pub unsafe extern "C" fn rsl_machine_get_configuration(
     })
 }
 
-/// What a primary knows of its members: peers in the order of the configuration, then itself. Any other machine reports no members. The
-/// caller sets struct_size of the first element; it is the distance between the elements. *count always gets the number of members.
+/// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the
+/// primary itself. Any other machine reports no members. The caller sets struct_size of the first element; it is the distance
+/// between the elements. *count always gets the number of members.
 ///
 /// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count; the array then has the first cap members.
 ///
@@ -177,7 +178,7 @@ pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut 
             return Err(Fail::new(RSL_E_ARGUMENT, "struct_size is too small for a field"));
         }
         let mut stats = machine.machine.require(Replica::take_stats)?;
-        // The voting time is the wait for other members, so a sole member reports none [API-30].
+        // The voting time measures the wait for other members, so a set of one member reports 0 [API-30].
         if machine.machine.require(Replica::configuration)?.1.nodes.len() == 1 {
             stats.voting = Span::default();
         }

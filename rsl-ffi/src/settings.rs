@@ -1,4 +1,5 @@
-//! What a machine is told before its start: settings by name and from the environment, and where its state is.
+//! The calls that configure a machine before it starts: settings by name, settings from the environment, and whether its state is
+//! on disk.
 
 use std::ffi::{c_char, c_void};
 use std::sync::atomic::Ordering;
@@ -155,7 +156,8 @@ fn set_store(machine: &Machine, store: Option<Store>) -> Result<(), Fail> {
 
 /// Adds the settings of the machine and of the environment, and opens the hardware that they name.
 pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigError> {
-    // rsl_config does not say which values were chosen, so those that differ from the legacy defaults count as chosen.
+    // rsl_config does not say which values the application has set, so a value counts as set if it differs from the legacy
+    // default.
     let setup = if machine.is_new_service.load(Ordering::SeqCst) {
         setup.with_new_service_defaults()
     } else if machine.has_fast_defaults.load(Ordering::SeqCst) {
@@ -167,8 +169,8 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());
     if setup.reloads_by_default() {
-        // If `LoadState` relies on getting a new object, the members diverge without any other sign, so this warning is
-        // needed [CABI-55].
+        // If `LoadState` assumes a fresh object, the members diverge silently. This warning is the only sign of that risk
+        // [CABI-55].
         crate::log::warn_and_notify(
             "with the defaults for new services, LoadState is called again on a used object and must replace its whole state. \
              If it does, set reload_in_place to on; otherwise call UseRSLFastDefaults (rsl_machine_use_fast_defaults) instead",

@@ -13,7 +13,7 @@ use crate::types::{
 /// The type is `repr(C)`, starts with `struct_size: u32`, and is valid with all bytes zero. It has no padding that is read, and no
 /// destructor.
 pub(crate) unsafe trait Sized32: Copy {
-    /// The size that every version of the struct has at least.
+    /// The smallest size that any version of the struct has.
     const LEAST: usize = 8;
 }
 
@@ -21,25 +21,25 @@ pub(crate) unsafe trait Sized32: Copy {
 unsafe impl Sized32 for rsl_member_view {
     const LEAST: usize = size_of::<rsl_member_view>();
 }
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_config {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_health {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_stats {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_engine_status {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_spawn {
     const LEAST: usize = size_of::<rsl_spawn>();
 }
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_init_params {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_exit_policy {
     const LEAST: usize = size_of::<rsl_exit_policy>();
 }
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for crate::callbacks::rsl_callbacks {}
 
 /// No struct will ever be larger. The limit keeps a garbage size from being used for a read.
@@ -75,7 +75,7 @@ pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
     unsafe {
         std::ptr::copy_nonoverlapping(pointer.cast::<u8>(), (&raw mut value).cast::<u8>(), size.min(own));
     }
-    // SAFETY: as the caller promises; the slice begins within or at the end of the struct.
+    // SAFETY: the caller guarantees `size` readable bytes, and the slice lies within those bytes.
     let rest = unsafe {
         std::slice::from_raw_parts(pointer.cast::<u8>().add(size.min(own)), size.saturating_sub(own))
     };
@@ -105,7 +105,7 @@ pub(crate) unsafe fn out_sized<T: Sized32>(pointer: *mut T) -> Result<OutSized<T
     Ok(OutSized { size: size_at(pointer)?, pointer })
 }
 
-/// A struct to fill.
+/// An output struct of the caller, which the library fills in.
 pub(crate) struct OutSized<T> {
     pointer: *mut T,
     size: usize,

@@ -84,7 +84,8 @@ fn is_pending() -> bool {
 mod tests {
     use super::*;
 
-    /// [HARD-581] In a program that leaves SIGPIPE as it is, a pipe without a reader is an error, and no signal waits.
+    /// [HARD-581] In a program with the default action for SIGPIPE, a write to a pipe without a reader fails, and leaves no signal
+    /// pending.
     #[test]
     fn a_closed_pipe_raises_no_signal() {
         let (reader, mut writer) = io::pipe().unwrap();
@@ -96,7 +97,7 @@ mod tests {
             assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
             assert!(!is_pending());
         }
-        // SAFETY: as Rust sets it.
+        // SAFETY: this restores the action that the Rust runtime sets, and installs no handler.
         unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
     }
 }

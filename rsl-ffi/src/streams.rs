@@ -29,17 +29,17 @@ pub struct rsl_writer {
 
 /// Longest file name in bytes [API-39].
 const MAX_PATH: usize = 65_534;
-/// Legacy reads a file without blocks in windows of this size, each of which starts at a multiple of that size.
+/// The legacy library reads a checkpoint without blocks in aligned windows of this size.
 const WINDOW: u64 = 4 << 20;
-/// How many pieces of the state stay valid for returned pointers. The legacy library keeps one block, or four windows
-/// and a buffer for a read that spans two windows.
+/// How many read buffers are kept, so that pointers returned to the application stay valid. For comparison, the legacy library
+/// keeps one block, or four windows plus a buffer for a read that spans two windows.
 const PIECES: usize = 5;
 const SKIP: usize = 1 << 20;
 
 enum Source<'a> {
     /// In `load_state`: the library's reader.
     State(&'a mut dyn StateReader),
-    /// Opened by the application, with its path.
+    /// A checkpoint file that the application has opened, and the path of that file.
     File(Box<CheckpointReader>, PathBuf),
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Reader<'a> {
     /// The pieces that `rsl_reader_data_pointer` has returned pointers into, the newest last. The application may write
     /// to them [API-33].
     pieces: VecDeque<Vec<u8>>,
-    /// The range of the state that the newest piece holds, as long as further reads may use that piece.
+    /// The range of the state that the newest buffer in `pieces` holds. `None` if further reads must not use that buffer.
     held: Option<Range<u64>>,
 }
 
@@ -100,14 +100,14 @@ impl<'a> Reader<'a> {
         needed > self.size - self.position
     }
 
-    /// Returns up to `want` bytes inside a piece, and advances the position. It returns fewer bytes where a block
+    /// Returns up to `want` bytes from one of the read buffers, and advances the position. It returns fewer bytes where a block
     /// ends [API-33].
     fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
         let position = self.position;
         let wanted = self.position.saturating_add(want);
         let piece = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
-            // The piece starts at a multiple of 64, so that an offset and its address have the same alignment.
+            // The piece starts at a multiple of 64, so that each byte has the same alignment in memory as its offset in the state.
             None => {
                 let in_file = self.header_len + wanted.min(self.size);
                 position / 64 * 64..in_file.next_multiple_of(WINDOW) - self.header_len
@@ -125,7 +125,8 @@ impl<'a> Reader<'a> {
         self.pieces.back_mut().and_then(|piece| piece.get_mut(range)).ok_or(io::ErrorKind::InvalidData.into())
     }
 
-    /// Reads a new piece, and returns its offset. Once there are `PIECES` pieces, it reuses the memory of the oldest.
+    /// Reads a range of the state into a buffer, and returns the offset of the range. Once there are `PIECES` buffers, the oldest
+    /// is reused.
     fn load(&mut self, piece: Range<u64>) -> io::Result<u64> {
         self.held = None;
         let oldest = if self.pieces.len() == PIECES { self.pieces.pop_front() } else { None };
@@ -159,10 +160,11 @@ impl<'a> Reader<'a> {
     fn seek(&mut self, offset: u64) -> rsl_win32 {
         let from = self.position;
         let target = offset.min(self.size);
-        // A piece that the reader has left is read again, without what the application wrote into it.
+        // Stop using the buffered piece if the old or the new position is outside it. A later read then gets the file's bytes
+        // again, not what the application wrote into the buffer.
         self.held.take_if(|held| ![from, target].iter().all(|at| (held.start..=held.end).contains(at)));
         self.position = target;
-        // The next read needs the block: verify it now.
+        // Verify the block at the new position now, because the next read needs it.
         match self.read_at(target, &mut [0]) {
             Err(error) => win32(&error),
             Ok(_) if offset > self.size => RSL_WIN32_HANDLE_EOF,
@@ -171,7 +173,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Stores the Win32 code of a stream function, whose guard may also fail because of the arguments.
+/// Stores the Win32 code of a stream function in `result`. It returns a `Result` because the surrounding guard can fail on invalid
+/// arguments.
 fn answer(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
     *result = code;
     Ok(())
@@ -322,7 +325,7 @@ pub unsafe extern "C" fn rsl_reader_seek(reader: *mut rsl_reader, offset: u64) -
     stream!([reader = handle_mut(reader.cast::<Reader<'_>>())] { reader.seek(offset) })
 }
 
-/// Where the next read starts, in bytes of state.
+/// The offset of the next read, in bytes from the start of the application's state.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.
@@ -340,8 +343,8 @@ pub unsafe extern "C" fn rsl_reader_size(reader: *const rsl_reader) -> u64 {
     guard!(0, [reader = handle(reader.cast::<Reader<'_>>())] { Ok(reader.size) })
 }
 
-/// The last decree in the state. Inside load_state, rsl_machine_current_sequence differs from it when a state on disk is copied. Since
-/// ABI 1.10.
+/// The last decree that the reader's state includes. While load_state loads a copied state on disk, rsl_machine_current_sequence
+/// returns a different decree. Since ABI 1.10.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.
@@ -375,7 +378,7 @@ enum Sink<'a> {
 pub(crate) struct Writer<'a> {
     sink: Sink<'a>,
     closed: bool,
-    /// The first error: nothing more is written then [API-41].
+    /// The first write error. After an error, nothing more is written [API-41].
     failed: Option<rsl_win32>,
 }
 
@@ -468,7 +471,8 @@ pub unsafe extern "C" fn rsl_writer_close(writer: *mut rsl_writer) -> rsl_win32 
     })
 }
 
-/// Makes the checkpoint fail as an error of a write does: no file appears. For an application that cannot write all its state.
+/// Makes the checkpoint fail as if a write had failed, so no file appears. Call this if the application cannot write its whole
+/// state.
 ///
 /// # Safety
 /// `writer` is a handle.
@@ -480,8 +484,8 @@ pub unsafe extern "C" fn rsl_writer_abandon(writer: *mut rsl_writer) -> rsl_win3
     })
 }
 
-/// Completes a file of rsl_writer_create_like: from now on it is a checkpoint. path is the one it was created with. After
-/// an error the file is gone.
+/// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. path must be the same as in that
+/// call. After an error the file is gone.
 ///
 /// # Safety
 /// `writer` is a handle; `path` is a string.

@@ -22,14 +22,15 @@ pub(crate) fn notice_forks() {
 #[cfg(windows)]
 pub(crate) const fn notice_forks() {}
 
-/// Takes the locks, listeners and connections of the library away from each child of `fork`, which may outlive this process.
+/// Makes each child of `fork` close the library's lock files, listeners and connections, because the child may outlive this
+/// process.
 #[cfg(unix)]
 pub(crate) fn keep_descriptors_from_children() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     extern "C" fn in_child() {
         rsl_core::descriptors::for_each_not_inherited(|number| {
-            // SAFETY: a child of `fork` may make these calls, and has no thread that uses the descriptor. Its number stays taken, so a
-            // destructor at the child's exit closes no file of the program.
+            // SAFETY: a child of `fork` may make these calls, and has no thread that uses the descriptor. A placeholder keeps the
+            // descriptor's number in use, so that a destructor in the child cannot close an unrelated file under that number.
             unsafe {
                 let placeholder = libc::open(c"/".as_ptr(), libc::O_RDONLY);
                 if libc::dup2(placeholder, number) < 0 {
@@ -72,11 +73,12 @@ fn default_stack_size() -> usize {
 /// The stack size that the linker has written into the header of the program.
 #[cfg(windows)]
 fn default_stack_size() -> usize {
-    /// Where the DOS header has the offset of the PE header.
+    /// The position, in the DOS header, of the field that holds the offset of the PE header.
     const PE_HEADER: usize = 0x3c;
-    /// Where a PE header for 64 bits has SizeOfStackReserve.
+    /// The offset of SizeOfStackReserve in a 64-bit PE header.
     const STACK_RESERVE: usize = 0x60;
-    // SAFETY: the handle of the program is the address of its headers, which stay mapped; the program is 64-bit, like this library.
+    // SAFETY: the program's module handle is the address of its PE headers, which stay mapped. The program is 64-bit, like this
+    // library.
     unsafe {
         let image =
             windows_sys::Win32::System::LibraryLoader::GetModuleHandleW(std::ptr::null()).cast::<u8>();
@@ -103,12 +105,12 @@ pub(crate) fn uptime() -> std::time::Duration {
     })
 }
 
-/// Ends the process as ExitProcess does: without the program's exit handlers and static destructors, which would run while its threads
-/// still run. What the program has written to C streams is not lost.
+/// Ends the process as ExitProcess does: without the program's exit handlers and static destructors, which would run while its
+/// threads still run. The C streams are flushed first.
 #[cfg(unix)]
 pub(crate) fn exit_process(code: i32) -> ! {
-    /// The longest wait for the flush. A thread that waits for input holds the lock of its stream for ever. Standard
-    /// input is flushed last, so the other streams are written by then.
+    /// The time limit for flushing the C streams. The flush can hang, because a thread that waits for input holds the lock of
+    /// standard input. That stream is flushed last, so the other streams are already written.
     const FLUSHING: std::time::Duration = std::time::Duration::from_millis(500);
     let (flushing, flushed) = std::sync::mpsc::channel::<()>();
     let flush = move || {

@@ -66,12 +66,13 @@ pub const RSL_CFG_RELOAD_IN_PLACE: u32 = 0x20;
 /// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since ABI 1.1.
 pub const RSL_CFG_ACCEPT_ALL_MESSAGES: u32 = 0x40;
 
-/// The log is written over zeroes, which is quicker to sync. Only for sets without legacy members, which fail on the
-/// zeroes that a killed process leaves; after a power failure the machine has to be started with the same flag. Since ABI 1.2.
+/// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because the
+/// legacy library fails on the zeroes that a killed process leaves. After a power failure, the machine must be started with this
+/// flag again. Since ABI 1.2.
 pub const RSL_CFG_ZEROED_LOG: u32 = 0x80;
 
 /// The machine starts although its log is damaged: it keeps what comes before the damage, and votes only after all other members
-/// have answered and it has learned what they have. Since ABI 1.7.
+/// have answered and it has caught up with them. Since ABI 1.7.
 pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 
 /// As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
@@ -97,9 +98,9 @@ pub struct rsl_config {
     pub new_leader_grace_period_sec: i64,
     /// Longest pause between the decrees of an idle primary. Seconds, 1..3600.
     pub heart_beat_interval_sec: i64,
-    /// Silence after which a secondary stands for election. Seconds, 1..3600.
+    /// A secondary starts an election after this long without a message from the primary. Seconds, 1..3600.
     pub election_delay_sec: i64,
-    /// Bound of the election delay's randomization. Seconds, 0..2^31-1.
+    /// The upper limit for the random part of the election delay. Seconds, 0..2^31-1.
     pub max_election_randomize_sec: i64,
     /// Period of the status queries while initializing. Seconds, 1..3600.
     pub initialize_retry_interval_sec: i64,
@@ -107,9 +108,9 @@ pub struct rsl_config {
     pub prepare_retry_interval_sec: i64,
     /// Interval for resending a vote to disconnected peers. Seconds, 1..3600.
     pub vote_retry_interval_sec: i64,
-    /// A vote without majority for this long makes the primary step down. Seconds, 1..3600.
+    /// The primary steps down if no majority accepts a vote within this time. Seconds, 1..3600.
     pub vote_max_outstanding_interval_sec: i64,
-    /// Period of a primary's search for a checkpoint to copy. Seconds, 1..3600.
+    /// How often a primary looks for a checkpoint to copy. Seconds, 1..3600.
     pub cp_query_retry_interval_sec: i64,
     /// Time between checkpoints; 0 = by log size only. Seconds.
     pub max_checkpoint_interval_sec: i64,
@@ -121,17 +122,17 @@ pub struct rsl_config {
     pub send_timeout_sec: u32,
     /// Interval for resending a vote to connected peers. Seconds, 1..3600.
     pub receive_timeout_sec: u32,
-    /// Votes cached while learning. MiB, 1..1024.
+    /// The size limit for votes that are cached while the machine catches up. MiB, 1..1024.
     pub max_cache_length_mb: u32,
     /// The range is checked, but the value is otherwise unused. 1..2^31-1.
     pub max_votes_in_log: u32,
-    /// Packets waiting for one peer before broadcasts skip it. 1..2^31-1.
+    /// Broadcasts skip a peer when this many packets are waiting for it. 1..2^31-1.
     pub max_outstanding_per_replica: u32,
     /// Checkpoint files that are kept. 1..2^31-1.
     pub max_checkpoints: u32,
     /// A larger checkpoint raises an alert; 0 = off. GiB.
     pub max_checkpoint_size_gb: u32,
-    /// Free space below this many checkpoints raises an alert; 0 = off.
+    /// An alert is raised if the free disk space cannot hold this many checkpoints; 0 = off.
     pub min_checkpoint_space_file_count: u32,
     /// Log files that are kept. 1..2^31-1.
     pub max_logs: u32,
@@ -139,7 +140,7 @@ pub struct rsl_config {
     pub log_len_randomize: u32,
     /// Randomization of the election delay. Percent, 0..100.
     pub election_randomize: u32,
-    /// How many decrees ahead of the executed one a fast read may wait for.
+    /// A fast read may wait for a decree that is at most this far ahead of the last executed decree.
     pub fast_read_seq_threshold: u32,
     /// Passed votes kept in memory until they are executed; 0 = max_cache_length_mb. MiB.
     pub in_memory_execution_queue_size_mb: u32,
@@ -179,9 +180,9 @@ pub struct rsl_config {
 pub struct rsl_health {
     /// sizeof(rsl_health).
     pub struct_size: u32,
-    /// 1 for the machine that was asked, which comes last.
+    /// 1 if this entry describes the queried machine itself. That entry comes last.
     pub is_primary: u8,
-    /// 1 = connected as far as known.
+    /// 1 if the member is connected, as far as the primary knows.
     pub connected: u8,
     /// 1 = the address is not known.
     pub needs_resolve: u8,
@@ -189,23 +190,23 @@ pub struct rsl_health {
     pub pad0: u8,
     /// The member.
     pub member_id: [c_char; RSL_MEMBER_ID_SIZE],
-    /// Packets submitted and not finished.
+    /// The number of packets for this member that were submitted and are not yet completely sent.
     pub num_outstanding: i32,
     /// Failed sends since the last one that worked.
     pub consecutive_failures: u32,
-    /// When it was marked failed. Microseconds since 1970, UTC; 0 = never.
+    /// When the member was marked as failed. Microseconds since 1970, UTC; 0 = never.
     pub failed_at_us: i64,
     /// When the last send completed or failed.
     pub last_request_sent_at_us: i64,
-    /// When its last vote answer arrived.
+    /// When the member's last acknowledgement of a vote arrived.
     pub last_request_voted_at_us: i64,
-    /// The highest decree it accepted.
+    /// The highest decree that the member has accepted.
     pub last_request_voted_decree: u64,
-    /// Payload of its last vote answer.
+    /// The vote payload in the member's last acknowledgement.
     pub last_vote_payload: u64,
 }
 
-/// Increments since the previous call. Times in microseconds.
+/// How much each counter has grown since the previous call of rsl_machine_stats. Times are in microseconds.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_stats {
@@ -213,11 +214,11 @@ pub struct rsl_stats {
     pub struct_size: u32,
     /// Padding; always 0.
     pub pad0: u32,
-    /// Length of the period.
+    /// The length of the period that these counters cover.
     pub capture_time_us: u64,
-    /// Advance of the current sequence number.
+    /// How much the current sequence number has grown.
     pub decrees_executed: u64,
-    /// Votes read back, and files served on the learn port.
+    /// The number of log reads: votes that were read back from the log, and files that were served on the learn port.
     pub log_reads: u64,
     /// The total bytes of the log reads.
     pub log_read_bytes: u64,
@@ -235,7 +236,7 @@ pub struct rsl_stats {
     pub log_read_max_us: u32,
     /// The longest write.
     pub log_write_max_us: u32,
-    /// The longest time to a majority.
+    /// The longest time from proposing a vote until a majority accepted it.
     pub voting_time_max_us: u32,
     /// Padding; always 0.
     pub pad1: u32,
@@ -271,7 +272,7 @@ pub struct rsl_engine_status {
     pub accepted_member: [c_char; RSL_MEMBER_ID_SIZE],
     /// Owner of the promised ballot.
     pub promised_member: [c_char; RSL_MEMBER_ID_SIZE],
-    /// The member named in the newest accepted ballot, if it is known; else empty.
+    /// The member that owns the newest accepted ballot. Empty if that member is unknown.
     pub current_primary: [c_char; RSL_MEMBER_ID_SIZE],
     /// Decree of the newest checkpoint; 0 = none.
     pub checkpointed_decree: u64,
@@ -287,11 +288,11 @@ pub struct rsl_engine_status {
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_log_file {
-    /// Its first decree; 0 = it holds no vote.
+    /// The first decree in the file, or 0 if the file holds no vote.
     pub first: u64,
-    /// Its last decree.
+    /// The last decree in the file.
     pub last: u64,
-    /// Bytes of its records.
+    /// The total size of the file's records, in bytes.
     pub len: u64,
 }
 
@@ -334,7 +335,7 @@ pub struct rsl_log_record {
     pub line: i32,
     /// Source file.
     pub file: *const c_char,
-    /// Module.
+    /// The module that logged the entry.
     pub function: *const c_char,
     /// What happened.
     pub title: *const c_char,

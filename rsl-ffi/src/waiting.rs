@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::machine::Machine;
 
-/// A callback of the first machine waits for the end of the second one. The numbers are their addresses.
+/// The addresses of two machines. A callback of the first machine is waiting for the second machine to stop.
 type Wait = (usize, usize);
 
 static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());
@@ -19,8 +19,8 @@ fn address(machine: &Machine) -> usize {
 }
 
 impl Waiting {
-    /// Registers that this thread waits for `machine` to end. Returns `None` if the end of the machine waits for a callback that this
-    /// thread runs, directly or through other machines.
+    /// Registers that this thread waits for `machine` to end. Returns `None` if that would deadlock, because the machine waits,
+    /// directly or through other machines, for a callback on this thread.
     pub(crate) fn for_end_of(machine: &Machine) -> Option<Waiting> {
         let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
         let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();
@@ -44,7 +44,7 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let mut waits = WAITS.lock();
         for wait in &self.0 {
-            // Another callback of the same machine may wait for the same end.
+            // Remove only one entry, because another callback of the same machine may have registered an equal one.
             if let Some(place) = waits.iter().position(|known| known == wait) {
                 waits.swap_remove(place);
             }

@@ -57,7 +57,7 @@ pub unsafe extern "C" fn rsl_replica_add_member(
         let added = Member::new(id, address).map_err(|error| Fail::argument(error.to_string()))?;
         let added = if is_voting == 0 { added.non_voting() } else { added };
         replica.spawn((done, ctx), async |member| {
-            // Adding a member has two steps. If the second step fails, the member stays in the set without a vote.
+            // Adding a member has two steps. If the second step fails, the member stays in the set as a non-voting member.
             Outcome { is_not_executed: false, ..member.add_member(added).await.into() }
         })
     })
@@ -113,8 +113,9 @@ pub unsafe extern "C" fn rsl_replica_cancel_member_change(
     })
 }
 
-/// With NULL, gives up the leadership of this member, if it leads and another one can take over. With an id, hands the leadership to
-/// that member; call it on the leader or on that member. It fails unless that member leads within ten seconds.
+/// If the id is NULL, this member gives up the leadership, provided that it leads and another member can take over. Otherwise the
+/// leadership goes to the member with that id; make the call on the leader or on that member. The call fails unless that member
+/// leads within ten seconds.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -48,7 +48,7 @@ pub(crate) struct Table {
 
 // SAFETY: the header says that callbacks run on any thread.
 unsafe impl Send for Table {}
-// SAFETY: as above, and nothing changes the table.
+// SAFETY: the C header says that callbacks run on any thread, and nothing changes the table.
 unsafe impl Sync for Table {}
 
 impl Drop for Table {
@@ -215,7 +215,8 @@ macro_rules! call {
     ($foreign:expr, $name:ident $(, $argument:expr)*) => {
         $foreign.state().and_then(|state| {
             let Some(callback) = $foreign.table.application.$name else { return Ok(()) };
-            // SAFETY: the state lives, the core's lock gives the access that the header promises, and the arguments are valid.
+            // SAFETY: the state is alive, `rsl-core` has locked it as the C header promises for this callback, and the arguments
+            // are valid.
             checked(stringify!($name), || unsafe { callback(state $(, $argument)*) })
         })
     };
@@ -231,7 +232,7 @@ impl Foreign {
     }
 }
 
-/// Lends the notes, which a state on disk stores for the library, to a callback.
+/// Passes `notes` to `call` as an array of `rsl_note`. Notes are values that a state on disk stores for the library.
 fn with_notes<T>(notes: Notes, call: impl FnOnce(&[rsl_note]) -> T) -> T {
     let notes: Vec<_> = notes.into_iter().collect();
     let lend =

@@ -15,11 +15,11 @@ use crate::guard::Fail;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Inside {
     Nothing,
-    /// The completion of a call. Later completions wait for it.
+    /// A completion callback. Later completions wait until it returns.
     Completion,
-    /// A callback that has a state locked.
+    /// A callback that runs while the application's state is locked.
     State,
-    /// A log entry. Any lock of a replica may be held.
+    /// The log callback. The thread may be holding any lock of a replica.
     Log,
 }
 
@@ -42,7 +42,8 @@ impl Inside {
         result
     }
 
-    /// Refuses a call that could wait for the callback that makes it.
+    /// Fails if this thread is inside a more restrictive kind of callback than `self`, because the call could then wait for that
+    /// callback.
     pub(super) fn at_most(self) -> Result<(), Fail> {
         if Inside::now() <= self {
             return Ok(());
@@ -98,8 +99,8 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
     RSL_E_CALLBACK
 }
 
-/// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if the set has applied
-/// it before, or if the service declares versions. Since ABI 1.15.
+/// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. The check is unnecessary if the set
+/// has applied the command before, or if the service declares versions. Since ABI 1.15.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_is_trusted() -> i32 {
     let mut is_trusted = false;
@@ -143,14 +144,14 @@ pub(super) fn writing(
     into: &mut dyn Write,
     callback: impl FnOnce(*mut rsl_output) -> i32,
 ) -> io::Result<()> {
-    // SAFETY: only the lifetime changes, and the output ends with this call.
+    // SAFETY: only the lifetime changes, and the `rsl_output` does not outlive this call.
     let into = unsafe { std::mem::transmute::<*mut (dyn Write + '_), *mut (dyn Write + 'static)>(into) };
     let mut output = rsl_output { into, failure: None };
     let result = checked(name, || callback(&raw mut output));
     output.failure.map_or(result, Err)
 }
 
-/// The bytes that a callback writes.
+/// Runs a callback, and returns the bytes that it has written.
 pub(super) fn written(name: &str, callback: impl FnOnce(*mut rsl_output) -> i32) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     writing(name, &mut bytes, callback).map(|()| bytes)
@@ -163,14 +164,14 @@ pub(super) fn reading(
     from: &mut dyn Read,
     callback: impl FnOnce(*mut rsl_input) -> i32,
 ) -> io::Result<()> {
-    // SAFETY: only the lifetime changes, and the input ends with this call.
+    // SAFETY: only the lifetime changes, and the `rsl_input` does not outlive this call.
     let from = unsafe { std::mem::transmute::<*mut (dyn Read + '_), *mut (dyn Read + 'static)>(from) };
     let mut input = rsl_input { from, failure: None };
     let result = checked(name, || callback(&raw mut input));
     input.failure.map_or(result, Err)
 }
 
-/// Runs a step unless an earlier step has failed. Records in `failure` if this step fails or panics.
+/// Runs one read or write, unless an earlier one has failed. An error or a panic is recorded in `failure`.
 fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>) -> Result<T, Fail> {
     let result = match failure.replace(io::ErrorKind::Other.into()) {
         Some(earlier) => Err(earlier),
@@ -180,7 +181,7 @@ fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>
     result.map_err(|error| Fail::new(RSL_E_IO, failure.insert(error).to_string()))
 }
 
-/// Writes all of these bytes. After RSL_E_IO the callback should give up: it has failed in any case.
+/// Writes all of these bytes. After RSL_E_IO the callback should return, because it counts as failed whatever it returns.
 ///
 /// # Safety
 /// `output` is NULL or was passed to a running callback; `bytes` is valid for `len` bytes.
@@ -197,8 +198,8 @@ pub unsafe extern "C" fn rsl_output_write(
     })
 }
 
-/// Reads up to cap bytes, and sets count. Fewer bytes mean the end. After RSL_E_IO the callback should give up: it has failed in any
-/// case.
+/// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should
+/// return, because it counts as failed whatever it returns.
 ///
 /// # Safety
 /// `input` is NULL or was passed to a running callback; `buffer` is valid for `cap` bytes; `count` can be written.

@@ -33,12 +33,13 @@ struct Thread {
     _alive: oneshot::Sender<()>,
 }
 
-/// The completion of one call.
+/// The completion callback of one call, and its context.
 pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Opaque);
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
-        // Every call with a completion begins here. A call that can be cancelled sets its own number afterwards.
+        // Every call with a completion callback passes here, so reset the result of `rsl_last_wait`. A cancellable call sets it
+        // afterwards.
         LAST_WAIT.set(0);
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
@@ -140,8 +141,8 @@ impl Caller {
         Arc::clone(&self.0.stopwatch)
     }
 
-    /// Makes the task of a call. It is not a task of tokio, because such a task could not begin on the caller's thread.
-    /// The future is created inside the task, which would otherwise need room for it twice.
+    /// Creates the task that runs a call. It is not a tokio task, because a tokio task cannot start on the caller's thread. The
+    /// future is created inside the task, because a future that is moved in would take up memory twice.
     fn task<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -160,7 +161,8 @@ impl Caller {
                 })
                 .await
             };
-            // The first poll may run inside the function that has begun the call, where the completion must not run.
+            // The first poll may run inside the exported function that started the call. The completion callback must not run
+            // there, so yield first.
             if polls == 1 {
                 give_way().await;
             }
@@ -182,8 +184,8 @@ impl Caller {
         self.task(call, done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a call that runs no callback. The call begins on the calling thread, so the
-    /// completing thread wakes only for its end.
+    /// Like [`spawn`](Self::spawn), for a call that runs no callback. The call begins on the calling thread, so the completion
+    /// thread wakes only when the call finishes.
     pub(super) fn begin<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -294,7 +296,7 @@ impl From<ChangeError> for Outcome {
     fn from(error: ChangeError) -> Outcome {
         match error {
             ChangeError::Write(error) => error.into(),
-            // A member that does not answer may have been added without a vote.
+            // The failed call may have had an effect: a member that does not answer may have been added as a non-voting member.
             error => Outcome::failure(RSL_OUTCOME_FAILED, error, false),
         }
     }

@@ -49,8 +49,9 @@ impl rsl_replica {
     }
 }
 
-/// Replicates a command, and completes with its answer when this member has applied it. Without flags it works at any member, waits
-/// through elections, and is applied once at most. With RSL_WRITE_ONCE or RSL_WRITE_KEY it is also repeated while its outcome is unknown.
+/// Replicates a command, and completes with its answer when this member has applied it. Without flags, the call works at any
+/// member and waits through elections, and the command is applied at most once. With RSL_WRITE_ONCE or RSL_WRITE_KEY the library
+/// also repeats the command while its outcome is unknown.
 ///
 /// The library cannot tell whether the application can read the command. If apply fails for a command, every member ends.
 ///
@@ -77,8 +78,7 @@ pub unsafe extern "C" fn rsl_replica_write(
         let is_at_leader = write.flags & RSL_WRITE_AT_LEADER != 0;
         let required_version = write.required_version;
         let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
-        // A long command that the queue has no room for is not even copied. For a short command, the check would cost
-        // more than the copy.
+        // Check for room in the queue before copying a long command. For a short command, the check would cost more than the copy.
         let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
         let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
         if write.flags == RSL_WRITE_KEY {
@@ -170,8 +170,9 @@ pub(super) fn lend(
     foreign.state().map(|state| Inside::State.call(|| unsafe { read(ctx.get(), state) }))
 }
 
-/// Calls read, once at most, with a state that contains every write that was answered before this call, at any member. Then it
-/// completes, with the position from which a stream continues that state. Both callbacks get ctx, on the thread of the completions.
+/// Calls read, once at most, with a state that contains every write that was answered before this call, at any member. The outcome
+/// then holds the position at which a stream of the later commands starts. Both callbacks get ctx, and run on the completion
+/// thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -192,9 +193,9 @@ pub unsafe extern "C" fn rsl_replica_read(
     })
 }
 
-/// Like rsl_replica_read_local, for a state that has every write which was answered more than max_age_ms ago. It asks nobody, and returns
-/// RSL_FAST_READ_STALE if this member has no state or has not been current within that age. The first call with an age below two seconds
-/// may fail at a healthy member. Since ABI 1.19.
+/// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts
+/// no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The
+/// first call with an age below two seconds may fail at a healthy member. Since ABI 1.19.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -217,8 +218,8 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
     })
 }
 
-/// Calls read with whatever state this member has, before it returns. The state may be of any age, or the empty state of a member with a
-/// new disk. The call blocks while a batch is applied. No callback that has a state may call this function.
+/// Passes this member's current state to the callback read, and then returns. The state may be of any age, or the empty state of a
+/// member with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

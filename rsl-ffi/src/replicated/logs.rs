@@ -18,7 +18,7 @@ static LOGS: RwLock<BTreeMap<u32, (Level, Weak<Table>)>> = RwLock::new(BTreeMap:
 static STANDARD_ERROR: StandardError = StandardError::new();
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// Gives the application a log for as long as it lives. Returns its number.
+/// Registers a diagnostic log that lasts as long as the application's table. Returns the number of the log.
 pub(super) fn open(table: &Arc<Table>) -> u32 {
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     {
@@ -55,7 +55,7 @@ impl Table {
         }
     }
 
-    /// Writes an entry to this replica's log. `of_process` is its level in the numbering of the process-wide log.
+    /// Writes an entry to this replica's log. `of_process` is the entry's level, as a `LEVEL_*` constant of the process-wide log.
     pub(crate) fn write(&self, of_process: i32, title: &str, fields: &str) {
         let level = match of_process {
             LEVEL_DEBUG => RSL_ENTRY_DEBUG,

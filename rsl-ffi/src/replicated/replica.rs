@@ -91,8 +91,8 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let settings = bindings::with_completions(settings, caller.stopwatch());
     let create =
         (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
-    // The start runs as a task, because this thread may be the one that completes another replica's calls, where no
-    // runtime can be entered.
+    // The replica is started in a task, because this thread may be the completion thread of another replica, which cannot enter a
+    // runtime.
     let (sender, started) = mpsc::channel();
     caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });
     let member =
@@ -107,8 +107,9 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     Ok((member, caller))
 }
 
-/// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does not
-/// wait for other members. docs/FFI.md lists the settings beyond those of docs/SETTINGS.md; the environment overrides the latter.
+/// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does
+/// not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists
+/// further settings.
 ///
 /// RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
 ///
@@ -135,7 +136,7 @@ pub unsafe extern "C" fn rsl_replica_start(
 }
 
 impl rsl_replica {
-    /// `inside` is the strictest kind of callback that may make the call.
+    /// Returns the running member. `inside` is the most restrictive kind of callback from which the call is allowed.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
         inside.at_most()?;
         check_process()?;
@@ -204,7 +205,7 @@ pub unsafe extern "C" fn rsl_replica_get_progress(
     })
 }
 
-/// Calls take for each member of the set, before it returns.
+/// Calls the callback take once for each member of the set, and then returns.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -233,7 +234,7 @@ pub unsafe extern "C" fn rsl_replica_get_members(
     })
 }
 
-/// Calls take with the health of the replica, before it returns. It waits a second at most.
+/// Passes the health of the replica to the callback take, and then returns. The call waits a second at most.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -20,19 +20,19 @@ use super::types::*;
 use crate::codes::rsl_status;
 use crate::guard::{self, Fail};
 
-/// A test set, whose members run in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are
-/// their ids. The set's functions block, for a minute at most in each step, and no callback may call them. A step that stops members waits
-/// for all other steps. So a call that can finish only after such a step must use the handle of a member. RSL_E_FAILED means that the test
-/// has failed.
+/// A test set, whose members run in this process, on loopback and in a temporary directory. They are numbered from 0, and those
+/// numbers are their ids. The set's functions block, for a minute at most in each step, and no callback may call them. A function
+/// that stops members first waits for all other calls on the set. So if a call can finish only after members are stopped, make it
+/// on the handle of a member, not on the set. RSL_E_FAILED means that the test has failed.
 pub struct rsl_test_set {
     set: RwLock<TestSet<Foreign>>,
-    /// What the handles of the members refer to.
+    /// One slot for each member. A member's handles refer to its slot.
     slots: Vec<Slot>,
     caller: Caller,
     released: Arc<Released>,
 }
 
-/// A guard that puts the running members back into their slots when it is dropped, even after a failed step.
+/// A guard that puts the running members back into their slots when it is dropped, even after a test operation has failed.
 struct Emptied<'a>(&'a rsl_test_set);
 
 impl Drop for Emptied<'_> {
@@ -61,8 +61,8 @@ impl rsl_test_set {
         self.caller.runtime().block_on(step)
     }
 
-    /// Runs a step that stops `member`, or that may stop any member if it is `None`. The slots are emptied first,
-    /// because a stop waits until nothing refers to the member.
+    /// Runs a test operation that stops `member`. If `member` is `None`, the operation may stop any member. The slots are emptied
+    /// first, because stopping a member waits until nothing refers to it.
     fn change<T>(
         &self,
         member: Option<usize>,
@@ -157,8 +157,8 @@ pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
     });
 }
 
-/// Sets replica to a new handle of a member, which rsl_replica_free releases. The handle follows the member through restarts, and gives
-/// RSL_E_STATE while the member is stopped. Callbacks may call this.
+/// Sets replica to a new handle of a member, which rsl_replica_free releases. The handle stays valid when the member restarts, and
+/// gives RSL_E_STATE while the member is stopped. Callbacks may call this.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -187,8 +187,8 @@ pub unsafe extern "C" fn rsl_test_set_leader(set: *const rsl_test_set, member: *
     })
 }
 
-/// Applies a command exactly once, through any election. It calls done with the answer before it returns RSL_OK. Only the bytes and the
-/// required version of write are used.
+/// Applies a command exactly once, even if elections occur meanwhile. It calls done with the answer before it returns RSL_OK. Only
+/// the bytes and the required version of write are used.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -208,7 +208,7 @@ pub unsafe extern "C" fn rsl_test_set_write(
     })
 }
 
-/// Ends a member without a handover, if it runs.
+/// Stops a member, if it is running, without a handover of the leadership.
 ///
 /// # Safety
 /// `set` is NULL or a handle.
@@ -244,7 +244,7 @@ pub unsafe extern "C" fn rsl_test_set_wipe(set: *const rsl_test_set, member: u32
     })
 }
 
-/// Separates these members from all others, in place of an earlier partition. Without members it ends the partition.
+/// Cuts these members off from all others, and replaces any earlier partition. An empty list ends the partition.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -278,8 +278,9 @@ pub unsafe extern "C" fn rsl_test_set_same_state(
     })
 }
 
-/// Checks each clause of the application's contract, and then runs the set through the given number of random faults. RSL_E_FAILED names
-/// the first broken clause. It needs three members, whose handles give RSL_E_STATE meanwhile. It calls draw and view on this thread.
+/// Checks each clause of the application's contract, and then runs the set through the given number of random faults. RSL_E_FAILED
+/// names the first broken clause. The set needs three members, whose handles give RSL_E_STATE meanwhile. The function calls draw
+/// and view on this thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

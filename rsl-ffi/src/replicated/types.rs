@@ -22,7 +22,7 @@ pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
 pub const RSL_OUTCOME_BUSY: i32 = 3;
 /// The command is too large, its key or retention is invalid, or an operator has had it skipped.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
-/// Not all members have the service version that the command needs, or the library release that its key needs.
+/// Some member lacks the service version that the command needs, or runs a library release that does not support idempotency keys.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
 /// The replica has ended, or is being stopped.
 pub const RSL_OUTCOME_STOPPED: i32 = 6;
@@ -49,12 +49,14 @@ pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
 /// Flag of a write: the fields client and number identify the request, and the command is applied once however often it is repeated.
 pub const RSL_WRITE_ONCE: u32 = 1;
-/// Flag of a write: only a leader takes it, and it has no time limit.
+/// Flag of a write: only the leader accepts the write, and the write has no time limit.
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
-/// Flag of a write, not to be combined with other flags: the command is applied once within the retention of its key. Since ABI 1.16.
+/// Flag of a write: the command is applied only once for as long as the set retains its idempotency key. Do not combine it with
+/// other flags. Since ABI 1.16.
 pub const RSL_WRITE_KEY: u32 = 4;
 
-/// A second state may be made, loaded and destroyed to verify a checkpoint. Without the snapshot callback, no command is applied meanwhile.
+/// The library may create, load and destroy a second state to verify a checkpoint. If the application has no snapshot callback, no
+/// command is applied during the verification.
 pub const RSL_STATES_MAY_SHARE: u64 = 1;
 /// Like RSL_STATES_MAY_SHARE, but the states share no data, so commands are always applied while a checkpoint is verified.
 pub const RSL_STATES_SEPARATE: u64 = 2;
@@ -81,9 +83,9 @@ pub const RSL_HEALTH_FAILS: i32 = 2;
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct rsl_position {
-    /// The log entry.
+    /// The decree of the log entry that contains the command.
     pub decree: u64,
-    /// The place in that entry, from 0.
+    /// The index of the command within its log entry, counted from 0.
     pub index: u32,
 }
 
@@ -103,13 +105,14 @@ impl From<rsl_position> for Position {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_command {
-    /// Its bytes. In a stream, NULL means that the application got only the time.
+    /// The bytes of the command. In a stream, NULL means that only the time advanced, and the application got no command.
     pub bytes: *const u8,
     /// The number of bytes.
     pub len: usize,
-    /// Its place in the history.
+    /// The position of the command in the log.
     pub position: rsl_position,
-    /// The time of its batch, in microseconds since 1970. It advances with each command only for an application that keeps time.
+    /// The time of the command's batch, in microseconds since 1970. It advances with each command only for an application that
+    /// keeps time.
     pub time_us: u64,
 }
 
@@ -133,7 +136,7 @@ pub struct rsl_applying {
     pub version: u32,
     /// The place of the command in the history.
     pub position: rsl_position,
-    /// The time of its batch, as in rsl_command.
+    /// The time of the command's batch, as in rsl_command.
     pub time_us: u64,
 }
 
@@ -145,7 +148,7 @@ pub struct rsl_note {
     pub key: u32,
     /// The value.
     pub bytes: *const u8,
-    /// Its length.
+    /// The number of bytes.
     pub len: usize,
 }
 
@@ -153,9 +156,9 @@ pub struct rsl_note {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_setting {
-    /// Such as "election_delay".
+    /// The name of the setting, such as "election_delay".
     pub name: *const c_char,
-    /// Such as "3 s".
+    /// The value of the setting, such as "3 s".
     pub value: *const c_char,
 }
 
@@ -174,15 +177,15 @@ pub struct rsl_application {
     pub version: u32,
     /// Passed to create, log and release.
     pub ctx: *mut c_void,
-    /// The last callback. It is called once for each start that got this struct, even if the start fails, unless the start returns
-    /// RSL_E_ABI.
+    /// The last callback. The library calls it once each time this struct is passed to a start function, even if the start fails.
+    /// The exception is a start that returns RSL_E_ABI.
     pub release: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
     /// Takes a log entry, on any thread, and must return soon. It may not call a replica. If NULL, entries go to standard error.
     pub log: Option<unsafe extern "C" fn(ctx: *mut c_void, level: i32, text: *const c_char)>,
     /// The lowest RSL_ENTRY level that is logged. 0 means warnings.
     pub log_level: i32,
-    /// For a state in memory, store is NULL, and this creates an empty state, which happens before each load. For a state on disk, it opens
-    /// the state in the existing directory store.
+    /// Creates a state. For a state in memory, the argument store is NULL, and the callback creates an empty state; it is called
+    /// before each load. For a state on disk, the callback opens the state in the existing directory that store names.
     pub create:
         Option<unsafe extern "C" fn(ctx: *mut c_void, store: *const c_char, state: *mut *mut c_void) -> i32>,
     /// Frees a state, after all its snapshots. It may run on any thread.
@@ -194,43 +197,48 @@ pub struct rsl_application {
     >,
     /// Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
     pub save: Option<unsafe extern "C" fn(state: *const c_void, into: *mut rsl_output) -> i32>,
-    /// Reads a saved state. A state in memory has just been created. A state on disk is replaced, but its notes must stay unchanged.
+    /// Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep
+    /// its rsl_note values unchanged.
     pub load: Option<unsafe extern "C" fn(state: *mut c_void, from: *mut rsl_input) -> i32>,
-    /// Hands out the present state, to be written on another thread while commands are applied.
+    /// Creates a snapshot of the current state, which another thread saves while further commands are applied.
     pub snapshot: Option<unsafe extern "C" fn(state: *const c_void, snapshot: *mut *mut c_void) -> i32>,
-    /// Writes a snapshot as save would have, once at most.
+    /// Writes a snapshot in the same format as save. It is called at most once for each snapshot.
     pub save_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void, into: *mut rsl_output) -> i32>,
     /// Frees a snapshot, on any thread.
     pub destroy_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void)>,
     /// Receives the version of the set: after a load, and before each batch of commands.
     pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
-    /// Receives the time of the commands that follow, if any follow. A state in memory keeps time only if it has this callback.
+    /// Receives the time of the set, which applies to any commands that follow. For a state in memory, time is kept only if this
+    /// callback is set.
     pub advance: Option<unsafe extern "C" fn(state: *mut c_void, time_us: u64) -> i32>,
-    /// Sets *time_us to the latest time for the next call of advance, or leaves it at UINT64_MAX. It is called after each batch.
+    /// Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
+    /// calls this after each batch.
     pub alarm: Option<unsafe extern "C" fn(state: *mut c_void, time_us: *mut u64) -> i32>,
     /// Sets a hash of the state, which the members compare. If the callback fails, this digest is skipped.
     pub digest: Option<unsafe extern "C" fn(state: *const c_void, digest: *mut u64) -> i32>,
     /// Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
     pub begin: Option<unsafe extern "C" fn(state: *mut c_void) -> i32>,
-    /// Stores these notes in the transaction, and ends it. The transaction need not be durable, but a crash keeps or loses it as a whole.
+    /// Stores these rsl_note values in the transaction, and commits the transaction. The transaction need not be durable, but a
+    /// crash keeps or loses it as a whole.
     pub commit: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
     /// Rolls the transaction back, after commit or another callback in the transaction has failed.
     pub rollback: Option<unsafe extern "C" fn(state: *mut c_void)>,
-    /// Stores these notes, of which there may be none, and makes everything durable.
+    /// Stores these rsl_note values, if any, and makes the whole state durable.
     pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
-    /// Writes the note with this key, or nothing if there is none. No note is empty.
+    /// Writes the value of the stored rsl_note with this key, or nothing if there is no such note. A stored value is never empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
     /// An RSL_STATES code. With 0, checkpoints of a state in memory are not verified by loading them. Since ABI 1.15.
     pub states: u64,
     /// For the state helpers of the C++ and .NET layers: identifies the method by which they compute the digest. Otherwise 0.
     /// Since ABI 1.18.
     pub digest_scheme: u32,
-    /// Not 0 if equal commands may have their bytes in another order, as commands that contain a hash set do. The check that a repeat has
-    /// the same command then ignores that order. Commands in JSON do not need it. Since ABI 1.18.
+    /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
+    /// then ignores the order when it checks that a repeated request has the same command. JSON commands do not need this.
+    /// Since ABI 1.18.
     pub has_unordered_commands: u32,
 }
 
-/// A write.
+/// The command and the options of a write.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_write {
@@ -242,9 +250,9 @@ pub struct rsl_write {
     pub bytes: *const u8,
     /// The number of bytes.
     pub len: usize,
-    /// With RSL_WRITE_ONCE: the client, which has one request at a time.
+    /// With RSL_WRITE_ONCE: the id of the client. A client may have only one request in progress at a time.
     pub client: u64,
-    /// With RSL_WRITE_ONCE: higher for each new request of the client.
+    /// With RSL_WRITE_ONCE: the request number, which must rise with each new request of the client.
     pub number: u64,
     /// How long the write waits for a leader and for the answer. 0 means 30 s.
     pub timeout_ms: u32,
@@ -252,7 +260,7 @@ pub struct rsl_write {
     pub required_version: u32,
     /// With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
     pub key: rsl_slice,
-    /// With RSL_WRITE_KEY: for how long a repeat gets the first answer. Since ABI 1.16.
+    /// With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI 1.16.
     pub retention_ms: u64,
 }
 
@@ -268,7 +276,7 @@ pub struct rsl_outcome {
     pub text: *const c_char,
     /// The answer to a write.
     pub answer: *const u8,
-    /// Its length.
+    /// The length of the answer in bytes.
     pub answer_len: usize,
     /// The commands of a stream.
     pub commands: *const rsl_command,
@@ -282,14 +290,15 @@ pub struct rsl_outcome {
     pub leader: *const c_char,
     /// Where clients reach the leader, or an empty text.
     pub leader_address: *const c_char,
-    /// The answers to many writes, or to the commands of a stream. An answer that has no encoded form has NULL for its bytes.
-    /// Since ABI 1.16.
+    /// The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that has no encoded form
+    /// has NULL for its bytes. Since ABI 1.16.
     pub answers: *const rsl_slice,
     /// The number of answers.
     pub answer_count: usize,
     /// The result of rsl_replica_progress_changed, or NULL for other calls. Since ABI 1.16.
     pub progress: *const rsl_replica_progress,
-    /// For each command of a stream: the position from which a subscription continues after it. Since ABI 1.19.
+    /// For each command of a stream: the position to pass to a subscription in order to continue after that command.
+    /// Since ABI 1.19.
     pub next_positions: *const rsl_position,
 }
 
@@ -307,7 +316,7 @@ pub struct rsl_replica_progress {
     pub has_ended: i32,
     /// The last applied decree.
     pub applied: u64,
-    /// How often a state was loaded.
+    /// The number of times that the replica has loaded a state.
     pub run: u64,
 }
 
@@ -315,17 +324,17 @@ pub struct rsl_replica_progress {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_replica_member {
-    /// Its id.
+    /// The id of the member.
     pub id: *const c_char,
-    /// Where clients reach it, or an empty text.
+    /// The address at which clients reach this member, or an empty string.
     pub client_address: *const c_char,
     /// 1 if it is a voting member.
     pub is_voting: i32,
-    /// 1 if it is the leader, as far as the queried replica knows.
+    /// 1 if this member is the leader, as far as the queried replica knows.
     pub is_leader: i32,
 }
 
-/// What is restored.
+/// The backup, and optionally the logs, from which a member is restored.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct rsl_restore {
@@ -336,26 +345,27 @@ pub struct rsl_restore {
     /// NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. It is the same for all
     /// members.
     pub token: *const c_char,
-    /// NULL, or the member directory of an old member. Its commands after the backup are restored, too.
+    /// NULL, or the directory of a member of the old set. The commands that its logs hold after the backup are restored too.
     pub logs: *const c_char,
-    /// With logs: the first command that is left out. The field is ignored if its decree is 0.
+    /// If the field logs is set: only commands before this position are restored. A decree of 0 means no limit.
     pub until_position: rsl_position,
-    /// With logs: the first time that is left out, in microseconds since 1970. The field is ignored if it is 0.
+    /// If the field logs is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no
+    /// limit.
     pub until_time_us: u64,
 }
 
-/// Completes a call.
+/// The callback that receives the outcome of a call.
 pub type rsl_done_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, outcome: *const rsl_outcome)>;
 /// Reads a state, and must not change it. No command is applied meanwhile.
 pub type rsl_read_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, state: *const c_void)>;
-/// Takes one member.
+/// A callback that receives the description of one member.
 pub type rsl_member_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, member: *const rsl_replica_member)>;
-/// Takes an RSL_HEALTH code, and the reason unless the replica is ready.
+/// Receives an RSL_HEALTH code and, if the replica is not ready, the reason.
 pub type rsl_health_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, health: i32, why: *const c_char)>;
-/// Writes a text that shows all of a state, in a fixed order.
+/// Writes the whole state as text, in a deterministic order.
 pub type rsl_view_fn =
     Option<unsafe extern "C" fn(ctx: *mut c_void, state: *const c_void, into: *mut rsl_output) -> i32>;
-/// Writes a command for a random number, and may set the version that it needs.
+/// Generates a test command from a random number, and writes it. The callback may also set the version that the command needs.
 pub type rsl_draw_fn = Option<
     unsafe extern "C" fn(
         ctx: *mut c_void,
@@ -367,11 +377,11 @@ pub type rsl_draw_fn = Option<
 
 // SAFETY: these structs contain only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_application {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_write {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_applying {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_replica_progress {}
-// SAFETY: as above.
+// SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_restore {}

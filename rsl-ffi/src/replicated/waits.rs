@@ -15,7 +15,7 @@ use super::RSL_OUTCOME_CANCELLED;
 use super::caller::Outcome;
 use super::replica::check_process;
 
-/// The open waits, by number. Dropping a sender cancels its wait.
+/// The pending calls that can be cancelled, by their numbers. Dropping a call's sender cancels the call.
 struct Open {
     last: u64,
     waits: BTreeMap<u64, oneshot::Sender<()>>,
@@ -57,8 +57,8 @@ impl Wait {
         Wait { number, cancelled }
     }
 
-    /// The outcome of the call that `begin` makes, unless the wait is cancelled first. Many waits may be cancelled
-    /// before the completing thread gets to them, so the call is allocated only when it begins.
+    /// Runs the future that `begin` creates, and returns its outcome, unless the wait is cancelled first. The future is allocated
+    /// only here, because many waits may be cancelled before the completion thread reaches them.
     pub(super) async fn run<F: Future<Output: Into<Outcome>>>(
         mut self,
         begin: impl FnOnce() -> F,
@@ -84,9 +84,9 @@ pub extern "C" fn rsl_last_wait() -> u64 {
     LAST_WAIT.get()
 }
 
-/// Ends the wait with this number, and frees what it holds. Its done callback is still called once, with RSL_OUTCOME_CANCELLED unless
-/// another outcome comes first. This function never blocks or calls back. It ignores 0 and a wait that is over, even if its replica has
-/// been freed. Since ABI 1.17.
+/// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once,
+/// with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. The number 0 is
+/// ignored. So is the number of a completed call, even if its replica has been freed. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_cancel_wait(wait: u64) {
     guard!(caught, [] {

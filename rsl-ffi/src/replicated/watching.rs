@@ -15,7 +15,7 @@ use super::types::*;
 use crate::codes::rsl_status;
 use crate::guard::Fail;
 
-/// The most commands of a stream in one outcome.
+/// The maximum number of commands that one call returns from a stream.
 const PORTION: usize = 1024;
 
 /// Collects the next commands of a stream. `position` computes the position from which the caller continues.
@@ -48,9 +48,10 @@ async fn portion(
     Ok(Outcome { next_positions: next_positions.into(), position: position(&stream).into(), ..outcome })
 }
 
-/// Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
-/// command it completes with none. A member keeps only the newest of the commands that it has applied since it loaded its state; see the
-/// setting stream_memory. A member that has not been current for read_timeout gives RSL_OUTCOME_TIMED_OUT.
+/// Reads the applied commands that start at a position. The outcome holds the commands, their answers, and the next position. If
+/// no command arrives within timeout_ms, the outcome holds no commands. A member keeps only the newest of the commands that it has
+/// applied since it loaded its state; see the setting stream_memory. A member that has not been current for read_timeout gives
+/// RSL_OUTCOME_TIMED_OUT.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -68,9 +69,9 @@ pub unsafe extern "C" fn rsl_replica_next(
     })
 }
 
-/// Like rsl_replica_next. Without a position, or if this member no longer has that command or the position is from before a recovery or a
-/// restore, it works like rsl_replica_read instead. Give the position of each outcome to the next call, at any member. The index of such a
-/// position also identifies the history of the set. Since ABI 1.16.
+/// Like rsl_replica_next, but falls back to rsl_replica_read in three cases: no position is given, this member no longer has the
+/// command at the position, or the position is from before a recovery or a restore. Give the position of each outcome to the next
+/// call, at any member. The index of such a position also identifies the history of the set. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -20,11 +20,11 @@ pub struct BodyLayout {
 /// The part of a body that is read at once: one block without its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The offset of its first byte in the application's data.
+    /// The offset of the block's first byte in the application's data.
     pub data_offset: u64,
-    /// The offset of its first byte in the file.
+    /// The offset of the block's first byte in the file.
     pub file_offset: u64,
-    /// The length of its data. The checksum follows.
+    /// The length of the block's data. The checksum follows the data.
     pub length: u64,
 }
 
@@ -67,7 +67,7 @@ impl BodyLayout {
         self.block > 0
     }
 
-    /// The data bytes of a full block; `None` for a raw body.
+    /// The number of data bytes in a full block; `None` for a body without blocks.
     #[must_use]
     pub const fn block_data(&self) -> Option<u64> {
         if self.block > 0 { Some(self.block - BLOCK_CHECKSUM) } else { None }

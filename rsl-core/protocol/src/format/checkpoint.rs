@@ -15,7 +15,7 @@ use crate::wire::{
 /// The header of a checkpoint file. The application's bytes follow it [STOR-32].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointHeader {
-    /// The version of the header, which the writer spoke when it saved the checkpoint [STOR-39].
+    /// The version of the header, which is the protocol version that the writer used when it saved the checkpoint [STOR-39].
     pub version: ProtocolVersion,
     /// The replica that produced the file.
     pub member: MemberId,
@@ -32,7 +32,7 @@ pub struct CheckpointHeader {
     pub size: u64,
     /// The size of the blocks in the body; 0 for a raw body.
     pub block_size: u32,
-    /// The vote of the next decree, in its original version.
+    /// The vote for the first decree after the checkpoint, in its original protocol version.
     pub next_vote: Vote,
 }
 
@@ -72,8 +72,7 @@ pub enum HeaderEncodeError {
     /// The version cannot encode a field.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The header of versions 1 and 2 is the next vote itself, so the vote cannot have a later version
-    /// [HARD-42].
+    /// In versions 1 and 2, the vote after the checkpoint serves as the header, so that vote must not have a later version [HARD-42].
     #[error("a version {header} checkpoint cannot carry a version {vote} vote")]
     VoteTooNew {
         /// The version of the header.
@@ -90,8 +89,8 @@ pub enum HeaderEncodeError {
 const V4_FIELDS: u64 = 1 + 8 + 4;
 
 impl CheckpointHeader {
-    /// The header version for a replica that speaks `version`. It is higher if a reader would otherwise mistake
-    /// the next vote for a header [HARD-42].
+    /// The header version for a replica that speaks `version`. The result is higher than `version` if a reader would otherwise mistake the
+    /// next vote for a header [HARD-42].
     #[must_use]
     pub fn version_for(version: ProtocolVersion, next_vote: &Vote) -> ProtocolVersion {
         if version.has_configuration() { version } else { version.max(next_vote.version()) }
@@ -175,7 +174,7 @@ impl CheckpointHeader {
         })
     }
 
-    /// The header of a version 1 or 2 file follows from its next vote [STOR-38].
+    /// Derives the header of a version 1 or 2 checkpoint from `next_vote`, the log entry that follows the checkpoint [STOR-38].
     fn from_vote(next_vote: Vote) -> Result<CheckpointHeader, HeaderError> {
         Ok(CheckpointHeader {
             version: next_vote.version(),

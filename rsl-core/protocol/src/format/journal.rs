@@ -11,7 +11,7 @@ use crate::wire::codec::Reader;
 use crate::wire::{Checksum, DecodeError, checksum};
 
 const BLOCK_MAGIC: &[u8; 4] = b"RSLJ";
-/// Magic, length of the entries, number of the journal file, checksum.
+/// The size of a block's header: the magic, the length of the entries, the number of the journal file, and a checksum.
 const BLOCK_HEADER: usize = 24;
 const MARK_MAGIC: &[u8; 8] = b"RSLJMARK";
 
@@ -23,35 +23,36 @@ pub struct JournalKey(pub [u8; 16]);
 /// Bytes that a replica has written to one of its logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalEntry {
-    /// Identifies the replica that wrote the entry, and which of its runs.
+    /// Identifies the replica that wrote the entry. The replica gets a new key at each start.
     pub key: JournalKey,
-    /// The name of the log.
+    /// The decree in the name of the log file.
     pub log: Decree,
-    /// The place in the log.
+    /// The offset of the bytes in the log file.
     pub offset: u64,
     /// The bytes, which are whole records. An entry without bytes means that the replica has stopped cleanly.
     pub bytes: Bytes,
 }
 
-/// The id of the journal that a file belongs to: the upper half of the file's number. 0 in the first format, which has no notes.
+/// The id of the journal that a file belongs to: the upper half of the file's number. The id is 0 in the first journal format, which has no
+/// `FileNote` entries.
 pub const fn journal_id(number: u64) -> u64 {
     number >> 32
 }
 
-/// What a journal file says about itself and its neighbours, so that recovery can detect a missing or shortened file. A note is an entry
-/// without bytes. Releases that know no notes read it as the end of an unknown run.
+/// Metadata about a journal file and its neighbours, with which recovery detects a missing or shortened file. It is stored as an entry
+/// without bytes. Earlier releases read such an entry as the clean stop of an unknown replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileNote {
     /// This file has at least this many bytes.
     Size(u64),
-    /// This file continues the file `number`, whose blocks reach `end`.
+    /// This file continues the journal file `number`, whose blocks end at offset `end`.
     Follows {
         /// The earlier file.
         number: u64,
-        /// The end of its blocks.
+        /// The offset at which the blocks of the earlier file end.
         end: u64,
     },
-    /// All logs with records in the file of this number are synced.
+    /// All logs that have records in the journal file with this number are synced.
     Released(u64),
     /// A newer file exists.
     Continued,
@@ -63,7 +64,7 @@ impl FileNote {
     const RELEASED: JournalKey = JournalKey(*b"RSLJ released   ");
     const CONTINUED: JournalKey = JournalKey(*b"RSLJ continued  ");
 
-    /// The note in `entry`. `None` if it is the entry of a replica.
+    /// Decodes `entry` as a `FileNote`. `None` if the entry belongs to a replica.
     pub const fn of(entry: &JournalEntry) -> Option<FileNote> {
         match entry.key {
             FileNote::SIZE => Some(FileNote::Size(entry.offset)),
@@ -101,7 +102,7 @@ impl JournalBlock {
         self.0.put_slice(bytes);
     }
 
-    /// Adds a note.
+    /// Adds a [`FileNote`] to the block.
     pub fn note(&mut self, note: FileNote) {
         let (key, number, offset) = match note {
             FileNote::Size(size) => (FileNote::SIZE, 0, size),
@@ -112,10 +113,10 @@ impl JournalBlock {
         self.add(key, Decree(number), offset, &[]);
     }
 
-    /// The bytes of the block in the journal file `number`.
+    /// Completes the block for the journal file `number`, and returns the encoded block.
     ///
     /// # Panics
-    /// If the block has 4 GiB or more. The limits for votes in flight keep it far below.
+    /// If the block has 4 GiB or more. The limits for votes in flight keep a block far smaller.
     pub fn finish(&mut self, number: u64) -> &[u8] {
         let length = u32::try_from(self.0.len()).expect("a block is below 4 GiB");
         let mut header = &mut self.0[..BLOCK_HEADER];
@@ -135,7 +136,7 @@ impl JournalBlock {
         self.0.truncate(BLOCK_HEADER);
     }
 
-    /// The length and the file number of the block that starts with these bytes, if one does.
+    /// The length of the block that starts with these bytes, and the number of its journal file. `None` if no block starts here.
     #[must_use]
     pub fn read_head(bytes: &[u8]) -> Option<(u64, u64)> {
         let rest = bytes.strip_prefix(BLOCK_MAGIC)?;
@@ -145,7 +146,7 @@ impl JournalBlock {
         (length as usize >= BLOCK_HEADER).then_some((length.into(), number))
     }
 
-    /// The entries of a block without padding. They share `bytes`.
+    /// Decodes the entries of a block whose padding has been removed. The entries share `bytes`.
     ///
     /// # Errors
     /// If the block is incomplete or damaged.

@@ -7,7 +7,7 @@ use crate::types::Decree;
 const LOG: &str = ".log";
 /// Suffix of checkpoint files.
 const CHECKPOINT: &str = ".codex";
-/// Suffix of the marks of copied checkpoints.
+/// The suffix of the empty file that marks a checkpoint as copied from another member.
 const COPY_MARK: &str = ".copied";
 
 /// The file with the highest defunct configuration number [STOR-7].
@@ -28,8 +28,8 @@ pub const LOCK_FILE: &str = "rsl.lock";
 /// The file that names the process with the lock.
 pub const OWNER_FILE: &str = "rsl.owner";
 
-/// The name of the empty file that says that the state after `decree` came from another member. The log's linked votes
-/// up to that decree may never have been chosen [V7-21].
+/// The name of the empty marker file which records that the state after `decree` was copied from another member. In that case, the linked
+/// (pipelined) votes in the local log up to that decree may never have been chosen [V7-21].
 pub fn copy_mark(decree: Decree) -> String {
     format!("{decree}{COPY_MARK}")
 }
@@ -85,8 +85,8 @@ pub fn is_foreign(name: &str) -> bool {
     pattern(name).is_some() && FileName::parse(name).is_none() && name != LEGACY_GUARD_FILE
 }
 
-/// The legacy search pattern, `*.log` or `*.codex`, that a name matches on a file system that ignores case. A
-/// longer extension that starts with `log` matches by its short name.
+/// The legacy search pattern, `*.log` or `*.codex`, that a name matches on a file system that ignores case. A longer extension that starts
+/// with `log` also matches, through the file's Windows 8.3 short name.
 fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
     let (start, extension) = name.rsplit_once('.')?;
     let extension = extension.to_ascii_lowercase();
@@ -104,11 +104,11 @@ fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
 /// How a legacy replica treats a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LegacyName {
-    /// It ignores the file.
+    /// The legacy replica ignores the file.
     Ignored,
     /// The legacy replica takes the file for this log or checkpoint. Only the number at the start of the name counts, whatever follows.
     File(FileName),
-    /// It fails to start.
+    /// The legacy replica fails to start.
     Fatal,
 }
 

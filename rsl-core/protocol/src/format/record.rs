@@ -49,9 +49,9 @@ pub enum RecordError {
     /// The message checksum does not match [STOR-12].
     #[error("checksum {found:#018x} where {expected:#018x} was computed")]
     BadChecksum {
-        /// Computed from the bytes.
+        /// The checksum that was computed from the bytes.
         expected: u64,
-        /// Stored in the record.
+        /// The checksum that is stored in the record.
         found: u64,
     },
     /// The checksum is correct but a field is invalid.
@@ -59,7 +59,7 @@ pub enum RecordError {
     Body(DecodeError),
 }
 
-/// Whose limits apply to a record.
+/// Where a record comes from, which decides the size limits that apply to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Peer,

@@ -20,7 +20,7 @@ pub const MAX_SKIPS: usize = 32;
 const MAGIC: &[u8; 8] = b"RSLREPR1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 
-/// An operator's order. Until it is carried out, the replica starts without the state of its application.
+/// A repair that an operator has ordered. Until the repair is done, the replica starts without the state of its application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Repair {
@@ -31,7 +31,7 @@ pub enum Repair {
     Skip {
         /// The command.
         position: CommandPosition,
-        /// The members that have not reached the command, or are gone. They do not count while they are down.
+        /// The members that have not reached the command, or are gone. While they are down, the skip does not wait for them.
         without: Vec<MemberId>,
     },
 }
@@ -42,7 +42,7 @@ pub enum Repair {
 pub struct Repairs {
     /// The commands that the members have agreed to skip, in ascending order.
     pub skips: Vec<CommandPosition>,
-    /// The order that is not carried out yet.
+    /// The repair that has been ordered and is not yet done.
     pub pending: Option<Repair>,
 }
 
@@ -125,7 +125,7 @@ fn read_position(from: &mut Reader<'_>) -> Result<CommandPosition, DecodeError> 
     Ok(CommandPosition { decree: Decree(from.u64("decree")?), index: from.u32("index")? })
 }
 
-/// What an application has begun and not finished.
+/// The command or batch that the application has begun to apply, and has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unfinished {
     /// The decree of the batch.
@@ -143,23 +143,22 @@ impl Unfinished {
     }
 }
 
-/// How far the application of a directory has executed. The file is overwritten in place and seldom synced, so an
-/// outdated note must never cause a command to be skipped.
+/// How far the application has executed the log. The file is overwritten in place and seldom synced, so it may be outdated. Outdated
+/// contents must never cause a command to be skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionNote {
     /// A decree that the application has applied completely, before or after the last restart.
     pub applied: Decree,
     /// The replica is executing its log at startup, or the process ended during that execution.
     pub is_starting: bool,
-    /// What the application was applying last, and has not finished.
+    /// The command or batch that the application began to apply last, if it did not finish.
     pub unfinished: Option<Unfinished>,
-    /// The reason, if the application failed at the place in `unfinished`.
+    /// The error message, if the application failed while it applied the work in `unfinished`.
     pub why: String,
 }
 
 impl ExecutionNote {
-    /// The text of the file. Its length is constant while `why` is empty, so that a new note can overwrite the old one
-    /// in place.
+    /// The text of the file. Its length is constant while `why` is empty, so that the file can be overwritten in place.
     #[must_use]
     pub fn encode(&self) -> String {
         let decree = self.unfinished.map(|at| at.decree.to_string()).unwrap_or_default();

@@ -12,13 +12,13 @@ pub trait ReadAt {
     /// Number of bytes.
     ///
     /// # Errors
-    /// Those of the device.
+    /// If the device reports an I/O error.
     fn size(&self) -> io::Result<u64>;
 
     /// Reads into `into` from `offset`. Returns fewer bytes than requested only at the end.
     ///
     /// # Errors
-    /// Those of the device.
+    /// If the device reports an I/O error.
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
 }
 
@@ -38,7 +38,7 @@ impl ReadAt for [u8] {
 /// What follows the last valid record of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Nothing.
+    /// The file ends directly after the last record.
     Clean,
     /// Zeroes up to the end of the file, at least one page.
     Zeros,
@@ -47,11 +47,11 @@ pub enum Tail {
         /// The number of bytes.
         length: u64,
     },
-    /// The file ends inside a record, because a write was interrupted. If the log is written over zeroes, a
-    /// damaged record with a page of zeroes in it is an interrupted write too.
+    /// The file ends inside a record, because a write was interrupted. If the file was filled with zeroes in advance, a damaged record with
+    /// a page of zeroes in it is an interrupted write too.
     Torn(TailRecord),
-    /// The first page is zero and other bytes follow, because a write was interrupted. Only in a log that is
-    /// written over zeroes.
+    /// The first page is zero and other bytes follow, because a write was interrupted. This occurs only in a log file that was filled with
+    /// zeroes in advance.
     Headless,
     /// A complete record with a wrong checksum, followed only by zeroes. Either a write was interrupted, or an
     /// acknowledged record is damaged [HARD-34].
@@ -61,11 +61,11 @@ pub enum Tail {
 /// The rejected record at the end of a log, as its first page describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TailRecord {
-    /// Its header, which is not verified.
+    /// The record's header, which has not been verified.
     pub header: Header,
-    /// Its kind.
+    /// The kind of the record.
     pub id: RecordId,
-    /// Its length field.
+    /// The record's length field.
     pub length: u32,
 }
 
@@ -74,7 +74,7 @@ pub struct TailRecord {
 pub struct LogEnd {
     /// The end of the last valid record. The next append starts there.
     pub offset: u64,
-    /// What follows that record.
+    /// What follows the last valid record.
     pub tail: Tail,
     /// The size of the file.
     pub size: u64,
@@ -130,7 +130,7 @@ pub struct LogScanner<'a, S: ?Sized> {
     window: Vec<u8>,
     /// The offset of `window` in the log.
     window_at: u64,
-    /// Whether the log was written over zeroes. `None` counts as no, until the scanner reads a linked vote.
+    /// Whether the log file was filled with zeroes in advance. `None` counts as false until the scanner reads a linked (pipelined) vote.
     over_zeroes: Option<bool>,
 }
 
@@ -157,9 +157,9 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         }
     }
 
-    /// Sets whether the log was written over zeroes. If so, any pages of the last record may be missing after an
-    /// interrupted write, even the first page. Without this call, a scan of a whole log assumes zeroes from the first
-    /// linked vote on [DEC-20].
+    /// Sets whether the log file was filled with zeroes in advance. If so, any pages of the last record may be missing after an interrupted
+    /// write, even the first page. Without this call, a scan of a whole log assumes such a file once it has read a linked (pipelined) vote
+    /// [DEC-20].
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
         self.over_zeroes = Some(yes);
@@ -229,11 +229,11 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         }
     }
 
-    /// Calls `each` for every complete record that starts at a page boundary from `offset` on, with its offset,
-    /// whatever is between them.
+    /// Calls `each` with every complete record from `offset` on that starts at a page boundary, and with that record's offset. Other bytes
+    /// between the records are skipped.
     ///
     /// # Errors
-    /// Those of the device.
+    /// If the device reports an I/O error.
     pub fn records_from(&mut self, offset: u64, mut each: impl FnMut(u64, &Record)) -> io::Result<()> {
         let visit = |at, record: &Record| {
             each(at, record);
@@ -242,7 +242,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         self.find_from(offset, visit).map(drop)
     }
 
-    /// As [`LogScanner::records_from`], until `each` returns something.
+    /// Like [`LogScanner::records_from`], but stops as soon as `each` returns `Some`.
     pub fn find_from<T>(
         &mut self,
         offset: u64,
@@ -316,7 +316,7 @@ fn is_zero(bytes: &[u8]) -> bool {
 /// Fills `into`, or fails with `UnexpectedEof`.
 ///
 /// # Errors
-/// Those of the device, or if the bytes end early.
+/// If the device reports an I/O error, or if the bytes end early.
 pub fn read_exact_at<S: ReadAt + ?Sized>(source: &S, offset: u64, into: &mut [u8]) -> io::Result<()> {
     if source.read_at(offset, into)? == into.len() {
         Ok(())

@@ -10,7 +10,7 @@ use super::{Decree, MemberId};
 pub struct Ballot {
     /// The number; 0 only in ballots that no member owns.
     pub id: u32,
-    /// The member that may send Prepare and Vote under it [PROTO-7].
+    /// The member that may send Prepare and Vote under this ballot [PROTO-7].
     pub member: MemberId,
 }
 
@@ -51,13 +51,13 @@ impl Position {
         Position { decree, ballot }
     }
 
-    /// The decree or the ballot is below that of `reference`, even if the other one is above.
+    /// Whether the decree or the ballot is lower than in `reference`. One lower part is enough, even if the other part is higher.
     #[must_use]
     pub fn is_lower(&self, reference: &Position) -> bool {
         self.decree < reference.decree || self.ballot < reference.ballot
     }
 
-    /// The decree is above and the ballot is not below, or the decree is the same and the ballot is above.
+    /// Whether this position has a higher decree than `reference` and no lower ballot, or the same decree and a higher ballot.
     #[must_use]
     pub fn is_higher(&self, reference: &Position) -> bool {
         (self.decree > reference.decree && self.ballot >= reference.ballot)

@@ -9,7 +9,7 @@ use super::Decree;
 /// positions. As text it is the decree, a dot and the index: `17.3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandPosition {
-    /// The decree of its batch.
+    /// The decree of the log entry that contains the command.
     pub decree: Decree,
     /// The index of the command in that batch.
     pub index: u32,

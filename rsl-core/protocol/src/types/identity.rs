@@ -80,7 +80,7 @@ impl SetId {
 pub struct Fork {
     /// The earlier history.
     pub parent: SetId,
-    /// The last decree that both have in common.
+    /// The last decree that the two histories have in common.
     pub decree: Decree,
 }
 
@@ -96,7 +96,7 @@ pub struct SetProposal {
     pub ballot: Ballot,
     /// The proposed identity.
     pub set: SetId,
-    /// Whether this replica has accepted the proposal. If not, it only knows of it, and does not count for a
+    /// Whether this replica has accepted the proposal. If not, the replica has only heard of the proposal, and does not count towards its
     /// majority.
     pub accepted: bool,
 }
@@ -106,8 +106,8 @@ pub struct SetProposal {
 pub struct SetClaim {
     /// The identity, if it is settled. After that it never changes.
     pub settled: Option<SetId>,
-    /// The proposal with the highest ballot that this replica has accepted or, if it has accepted none, knows
-    /// of.
+    /// The proposed identity with the highest ballot that this replica has accepted. If it has accepted no proposal, the highest one that
+    /// it has heard of.
     pub proposal: Option<SetProposal>,
 }
 

@@ -7,7 +7,7 @@ use super::Instant;
 
 /// The shortest time between two lines for one key.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The most keys that are tracked at a time. The lines of further keys are left out, and counted together.
+/// The maximum number of keys that are tracked at a time. The lines of further keys are left out, and counted together.
 const MAX_KEYS: usize = 16;
 
 /// Allows one log line a minute for each key, and counts the lines that were left out. A key distinguishes the
@@ -23,7 +23,7 @@ pub struct LogLimit<K = ()> {
 struct Entry {
     /// When a line was last logged.
     at: Instant,
-    /// The number of lines left out since then.
+    /// The number of lines that were suppressed since the last logged line.
     left_out: u64,
 }
 

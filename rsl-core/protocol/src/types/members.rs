@@ -46,11 +46,11 @@ impl Node {
         !self.host_name.ends_with(NON_VOTING.as_bytes())
     }
 
-    /// The same member, as a voting or a non-voting member.
+    /// A copy of this node that is voting if `yes` is true, and non-voting otherwise.
     #[must_use]
     pub fn voting(&self, yes: bool) -> Node {
         if self.is_voting() == yes {
-            // The C ABI finds a node's priority by the address of its host name, so the bytes stay shared.
+            // The clone must share the bytes of the host name, because the C ABI looks up a node's priority by the address of those bytes.
             return self.clone();
         }
         let host_name = if yes {
@@ -103,7 +103,7 @@ pub enum MemberSetError {
     IdNotNumeric {
         /// The id.
         id: MemberId,
-        /// The version that cannot encode it.
+        /// The protocol version that cannot encode the id.
         version: ProtocolVersion,
     },
     /// Host name longer than [`MAX_HOST_NAME`].
@@ -179,11 +179,11 @@ impl MemberSet {
 /// A numbered member set [PROTO-141].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configuration {
-    /// Its number. 0 if the replica was never bootstrapped, 1 for the first set.
+    /// The number of the configuration: 0 if the replica was never bootstrapped, and 1 for the first configuration.
     pub number: u32,
-    /// The first decree that its members vote on.
+    /// The first decree that the members of this configuration vote on.
     pub initial_decree: Decree,
-    /// Its members.
+    /// The members of the configuration.
     pub members: Arc<MemberSet>,
 }
 

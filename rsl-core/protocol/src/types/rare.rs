@@ -19,13 +19,13 @@ macro_rules! branches {
 }
 
 branches! {
-    /// A replica may vote, because the primary knew its process before the member was added.
+    /// A new member may vote, because the primary had already contacted the same process before it added the member.
     AdmittedAsKnown,
     /// A replica that may have lost data votes again, because all other members have answered.
     Returned,
     /// A damaged log counts as complete again, because the replica has relearned the log's newest vote.
     RelearnedAll,
-    /// A set or a configuration begins with all its members.
+    /// A new set or configuration starts after all its members have answered.
     BeganWithAll,
     /// A set begins with a majority of its founders.
     BeganWithMajority,
@@ -37,19 +37,20 @@ branches! {
     TooFewSound,
     /// A replica that may have lost data waits until a change of members is decided.
     AwaitedChange,
-    /// Answers to inquiries are void, because they may be older than another member's loss of data.
+    /// A replica discards answers to its inquiries and asks again, because another member may have lost data after they were given.
     AskedAgain,
-    /// A copy of a vote arrives after later votes of its primary.
+    /// A duplicate of a vote arrives after later votes from the same primary.
     LateVote,
-    /// A vote replaces accepted values.
+    /// A new vote replaces different values that the replica had accepted earlier.
     ValuesReplaced,
-    /// A secondary passes its newest vote because the primary's answer says that it is chosen.
+    /// A secondary commits its newest vote, because an answer from the primary says that the vote is chosen.
     ChosenByAnswer,
-    /// A learner continues over a re-proposal that the log of its source lacks.
+    /// A replica continues to catch up although the log that it fetches lacks the re-proposal of a vote.
     LearnedOverReproposal,
-    /// A learner needs the checkpoint of its source, because the source's log alone does not show which votes were chosen.
+    /// A replica that catches up from another member needs that member's checkpoint, because the log alone does not show which votes were
+    /// chosen.
     LearnedOverCheckpoint,
-    /// A learner adds a synthetic vote between two ballots.
+    /// A replica that catches up inserts a synthetic vote, because the next decree has a higher ballot than its log.
     SyntheticVote,
     /// At startup, a replica finds that the logs are missing, or end before its own checkpoint.
     LogsMissing,
@@ -63,11 +64,11 @@ branches! {
     RecordsAfterTorn,
     /// At startup, a replica replaces a damaged promise file.
     PromiseRepaired,
-    /// Log files before the checkpoint stay served for a member that catches up.
+    /// A replica keeps serving log files from before its checkpoint, because another member is catching up.
     LogsKept,
-    /// Timers wait for a long message.
+    /// Timeouts are postponed while a long message is in transit.
     LongMessage,
-    /// An idle primary leaves out its empty vote.
+    /// An idle primary sends only a heartbeat, instead of proposing an empty vote.
     Rested,
     /// A secondary loses its connection to the primary.
     PrimaryClosed,
@@ -75,21 +76,22 @@ branches! {
     StillLed,
     /// A member that catches up waits until the others have written the votes in flight.
     AwaitedDisks,
-    /// A primary answers a read by its lease.
+    /// A primary answers a consistent read without asking the others, because it holds a lease.
     LeaseRead,
     /// A forwarded request goes to the next primary.
     ForwardedAgain,
     /// A member stands for election because the primary asks it to.
     TookOver,
-    /// A primary gets nothing chosen, and lets the others elect a successor.
+    /// A primary cannot commit any vote, and lets the others elect a successor.
     VotesStalled,
     /// A primary lets the others elect a successor, because its execution makes no progress.
     ExecutionStalled,
     /// A primary slows its writes, because no secondary could take over soon.
     Throttled,
-    /// A primary outbids the promise of a member without giving up its leadership.
+    /// A primary prepares a ballot above the one that a member has promised, without giving up its leadership.
     Outbid,
-    /// A primary begins a new term, because a member has restarted more often than the primary can remember in one term.
+    /// A primary begins a new term, because a member has restarted too often. The primary can track only a limited number of restarts per
+    /// term.
     TermRenewed,
     /// A primary whose execution has fallen behind hands over to a member that has kept up.
     BacklogHandedOver,
@@ -99,15 +101,15 @@ branches! {
     LeftForWish,
     /// A vote is sent again on a new connection.
     SentAgain,
-    /// A connection is replaced, because its questions get no answer.
+    /// A connection is replaced, because queries on it get no answer.
     Redialed,
-    /// A replica that may have lost data votes, because a primary has got later decrees chosen without it.
+    /// A replica that may have lost data votes again, because a primary has committed later decrees without that replica.
     AdmittedAsServed,
-    /// Another member remembers that a directory held more than it holds now.
+    /// A member's directory turns out to be outdated: another member remembers that it once held more.
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
-    /// A primary that gives up its leadership returns a forwarded batch.
+    /// A forwarded batch is queued again for the next primary, because the old primary gave up its leadership.
     ForwardTakenBack,
     /// A set gets a higher version of its service.
     VersionRaised,
@@ -115,17 +117,17 @@ branches! {
     StoppedForDifference,
     /// A replica stops serving, because its digest differs from the digest in the log.
     Refuted,
-    /// A newer build of the service waits, because an older build has another digest.
+    /// A newer build of the service waits, because an older build computes a different digest.
     Disputed,
     /// A replica takes the state of the member that an operator has chosen.
     StateChosen,
-    /// A repair ends with the state of another member.
+    /// A replica completes a repair by copying the state of another member.
     StateTaken,
     /// The members agree to skip a command.
     SkipAgreed,
     /// A primary asks the secondaries to compute a digest in its place.
     DigestDelegated,
-    /// The secondaries alone have not agreed on a digest.
+    /// The primary has left a digest to the secondaries, and they have not agreed on it.
     DelegationFailed,
 }
 
@@ -134,7 +136,7 @@ thread_local! {
 }
 
 impl RareBranch {
-    /// A non-voting member is admitted like any other.
+    /// An alias of `Returned`, because a non-voting member is admitted like any other member.
     #[deprecated(note = "use `RareBranch::Returned`")]
     #[expect(non_upper_case_globals, reason = "programs name it like a variant")]
     pub const FollowsWithoutVote: RareBranch = RareBranch::Returned;

@@ -4,8 +4,8 @@ use std::ops::{Add, Sub};
 use std::time::Duration;
 
 /// A time on the driver's monotonic clock, in microseconds. The engine never reads a clock. Zero has to be well before the start of the
-/// replica; the legacy library uses the start of the machine. The age of a vote that was not received since the replica started counts from
-/// zero [XFER-8] [PROTO-117].
+/// replica; the legacy library uses the start of the machine. If the replica has received no vote since it started, the age of its newest
+/// vote is measured from time zero [XFER-8] [PROTO-117].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub u64);
 

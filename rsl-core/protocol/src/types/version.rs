@@ -8,15 +8,15 @@ use std::fmt;
 pub enum ProtocolVersion {
     /// The first version.
     V1 = 1,
-    /// Primary cookies in votes and prepares.
+    /// Adds primary cookies to Vote and Prepare messages.
     V2 = 2,
-    /// Configuration numbers, reconfiguration votes, checkpoint headers with the configuration.
+    /// Adds configuration numbers, reconfiguration votes, and checkpoint headers that contain the configuration.
     V3 = 3,
-    /// 64-byte member ids, bootstrap, learn ports in member sets, checkpoint block checksums.
+    /// Adds 64-byte member ids, bootstrap, learn ports in member sets, and checksums of checkpoint blocks.
     V4 = 4,
-    /// Votes that give up leadership.
+    /// Adds votes with which a primary gives up leadership.
     V5 = 5,
-    /// Vote payloads.
+    /// Adds vote payloads.
     V6 = 6,
 }
 

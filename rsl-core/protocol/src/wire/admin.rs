@@ -15,16 +15,16 @@ use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
 /// The size of the magic and the length.
 pub const HEAD: usize = 12;
-/// The most members that an operator can list as the wanted members.
+/// The maximum length of the member list that an operator can request.
 pub const MAX_LISTED: usize = 64;
 /// The longest request. It has room for `MAX_LISTED` members with the longest host names.
 pub const MAX_REQUEST: u32 = 32 << 10;
 /// The longest answer: the description of the largest set.
 pub const MAX_ANSWER: u32 = 32 << 20;
-/// What the source of a [`Request::Copy`] sends while it has nothing else to send: before its answer, and between the
-/// pieces of a state.
+/// The keep-alive bytes. The replica that serves a [`Request::Copy`] sends them in pauses: before its answer, and between the pieces of the
+/// state.
 pub const KEEP_ALIVE: [u8; 4] = [0xFF; 4];
-/// Ids and members have the layout of this version.
+/// Member ids and member sets are encoded as in this protocol version.
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 
 /// What a tool asks of one replica.
@@ -46,8 +46,8 @@ pub enum Request {
     Checkpoint(Decree),
     /// Sends the newest checkpoint, or a state on disk.
     Backup,
-    /// Has a primary copy a checkpoint of this decree or a later one from another member. A replica that is not
-    /// primary, or is the only voter, saves the checkpoint itself.
+    /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that is not primary, or is the only
+    /// voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
     /// Sends the application's state on disk, if the replica has executed this decree. The request needs no permission, like the copy of a
     /// checkpoint.
@@ -55,38 +55,38 @@ pub enum Request {
     /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like those
     /// requests, with two more fields that earlier releases ignore.
     Copy {
-        /// The decree of a `State`. `None` for a `Backup`.
+        /// The decree that the copied state must include, as in `Request::State`. `None` requests a backup.
         at_least: Option<Decree>,
-        /// The longest pause of the source, in milliseconds.
+        /// The longest time for which the serving replica may send nothing, in milliseconds.
         pause_ms: u32,
-        /// Another source is already working on this copy. A primary then refuses if it would have to stop executing.
+        /// Another member is already preparing this copy for the requester. If so, a primary refuses the request rather than pause its
+        /// execution.
         is_spare: bool,
     },
-    /// The [`Copy`](Request::Copy) of a member whose set has an identity. A replica of another set refuses it [V7-45].
+    /// A [`Copy`](Request::Copy) that also names the identity of the requester's set. A replica of another set refuses the request [V7-45].
     CopyWithin {
         /// The identity of the set. It is encoded after the other fields.
         set: SetId,
-        /// The decree of a `State`.
+        /// The decree that the copied state must include, as in `Request::State`.
         at_least: Decree,
-        /// As in a `Copy`.
+        /// See the field `pause_ms` of [`Copy`](Request::Copy).
         pause_ms: u32,
-        /// As in a `Copy`.
+        /// See the field `is_spare` of [`Copy`](Request::Copy).
         is_spare: bool,
     },
     /// Answers with [`Findings`]. It needs no permission, like [`Describe`](Request::Describe).
     Findings,
-    /// Has the primary ask all members for a digest of their state.
+    /// Tells the primary to ask all members for a digest of their state.
     Check,
     /// Discards the state of the receiver's application, and copies the state of the named member.
     TakeState(MemberId),
-    /// Declares the receiver's state the right one, for a few seconds. The tool repeats the request until the other members have that
-    /// state.
+    /// Declares that the receiver's state is the correct one. The declaration expires after a few seconds. The tool repeats the request
+    /// until the other members have that state.
     ChooseState,
-    /// Has the primary reset the time of the set to the time that a majority of the members' clocks show.
+    /// Tells the primary to reset the time of the set to the time that a majority of the members' clocks show.
     ResetTime,
-    /// Changes the wanted members. Any member takes this request. The answer is [`Wanted`] when the wanted members are
-    /// recorded or reached. Otherwise the answer is [`Answer::Waits`] after a few seconds, and the tool has to repeat
-    /// the request.
+    /// Requests a change of the members. Any member accepts this request. The answer is [`Wanted`] once the set has recorded the change or
+    /// completed it. Otherwise the answer is [`Answer::Waits`] after a few seconds, and the tool has to repeat the request.
     Wish {
         /// What changes.
         edit: Edit,
@@ -95,8 +95,7 @@ pub enum Request {
     },
     /// Answers with [`Wanted`]. It needs no permission, like [`Describe`](Request::Describe).
     Wanted,
-    /// Continues the [`Copy`](Request::Copy) of a member whose connection was reset, after this many bytes of the
-    /// answer [XFER-55].
+    /// Resumes a [`Copy`](Request::Copy) after the connection was reset. The value is the number of bytes of the answer to skip [XFER-55].
     Resume(u64),
 }
 
@@ -104,9 +103,9 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Edit {
-    /// Adds a member, with or without a vote.
+    /// Adds a voting or a non-voting member.
     Add(Node),
-    /// Gives a member its vote.
+    /// Turns a non-voting member into a voting member.
     Promote(MemberId),
     /// Removes a member.
     Remove(MemberId),
@@ -141,14 +140,14 @@ pub enum Answer {
     Findings(Box<Findings>),
     /// The answer to [`Request::Wanted`].
     Wanted(Box<Wanted>),
-    /// The wanted members are not recorded yet, for this reason.
+    /// The set has not yet recorded the requested change of the members, for this reason.
     Waits(Obstacle),
     /// The request to change the members has ended without success, for this reason.
     Refused(Obstacle),
 }
 
 bodies! {
-    /// The members of a set, and the ones that an operator wants.
+    /// The current members of a set, and the members that an operator has requested.
     pub struct Wanted {
         /// The number of the newest configuration that the replica knows.
         pub configuration: u32,
@@ -156,16 +155,16 @@ bodies! {
         pub members: MemberSet,
         /// The wanted members that the configuration records, if any.
         pub wanted: Option<MemberSet>,
-        /// What the change to the wanted members waits for.
+        /// What the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
     }
 }
 
-/// What a replica has executed, and where it knows members to differ.
+/// A replica's report of what it has executed, and of the differences that it has found between members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Findings {
-    /// The replica's running checksum of the requests after some decrees, in ascending order.
+    /// Pairs of a decree and the replica's running checksum of all requests up to that decree, in ascending order.
     pub requests: Vec<(Decree, u64)>,
     /// The report of the replica's application, if that application is a `Replicated`.
     pub service: Option<ServiceReport>,
@@ -179,13 +178,13 @@ pub struct Findings {
     pub is_under_repair: bool,
     /// The replica has found the first command that members have answered differently.
     pub knows_position: bool,
-    /// The time of the set, as far as the replica has executed, is well ahead of a majority of the clocks.
+    /// The time of the set at the replica's last executed entry is well ahead of the clocks of a majority.
     pub is_time_ahead: bool,
     /// The version and commit of the replica's library. Empty if it runs 1.0.0.
     pub release: String,
 }
 
-/// A replica and its set.
+/// A replica's description of itself and of its set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Description {
     /// The replica.
@@ -196,17 +195,17 @@ pub struct Description {
     pub members: MemberSet,
     /// The primary that the replica follows, or the replica itself if it is primary. Empty if there is none.
     pub primary: MemberId,
-    /// Its newest accepted decree.
+    /// The newest decree that the replica has accepted.
     pub accepted: Decree,
-    /// The last decree that it knows to be chosen.
+    /// The last decree that the replica knows to be chosen.
     pub passed: Decree,
-    /// The decree of its newest checkpoint, 0 without one.
+    /// The decree of the replica's newest checkpoint, or 0 if it has none.
     pub checkpoint: Decree,
     /// Why the replica is not ready. Empty if it is ready.
     pub unready: String,
     /// The replica's setting `admin`. Empty if the setting is off.
     pub admin: String,
-    /// On a primary: the members that have acknowledged a vote lately, with the decree.
+    /// On a primary: each member that has recently acknowledged a vote, with the decree of that vote.
     pub followers: Vec<(MemberId, Decree)>,
 }
 
@@ -287,7 +286,7 @@ impl Edit {
         }
     }
 
-    /// A node travels as a set with one member.
+    /// A node is encoded as a member set with one member.
     fn put(&self, out: &mut BytesMut) -> Result<(), EncodeError> {
         let nodes = match self {
             Edit::Promote(id) | Edit::Remove(id) | Edit::Demote(id) => {
@@ -317,7 +316,7 @@ impl Edit {
 }
 
 impl Request {
-    /// A [`Copy`](Request::Copy) for a receiver with this timeout. Three keep-alives in a row may be late.
+    /// Builds a [`Copy`](Request::Copy) that asks for a keep-alive every quarter of `receive_timeout`, so that three in a row may be late.
     #[must_use]
     pub fn copy(at_least: Option<Decree>, receive_timeout: Duration, is_spare: bool) -> Request {
         Request::Copy {
@@ -327,8 +326,7 @@ impl Request {
         }
     }
 
-    /// Turns the copy of a state into a `CopyWithin` for `set`, if the set has an identity. Other requests stay as they
-    /// are.
+    /// Turns a request to copy a state into a `CopyWithin`, if `set` is given. Other requests are returned unchanged.
     #[must_use]
     pub fn within(self, set: Option<SetId>) -> Request {
         match (self, set) {
@@ -503,7 +501,7 @@ impl Answer {
     }
 }
 
-/// The fields that a report has gained since release 1.1.0.
+/// The fields that were added to `ServiceReport` after release 1.1.0.
 const LATER_FIELDS: &[&str] = &["state", "digest_took"];
 
 impl Findings {
@@ -528,7 +526,7 @@ impl Findings {
             service: (reader.u8("presence of a report")? != 0)
                 .then(|| ServiceReport::read_without(LATER_FIELDS, reader))
                 .transpose()?,
-            // The answer of 1.0.0 ends here.
+            // An answer from release 1.0.0 ends here, so the following fields are optional.
             knows_position: Field::read(reader).unwrap_or_default(),
             is_time_ahead: Field::read(reader).unwrap_or_default(),
             release: text(reader).unwrap_or_default(),

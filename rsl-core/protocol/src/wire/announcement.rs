@@ -13,20 +13,20 @@ use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, Set
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
-/// The first bytes of the statement, which describes the sender's configuration and history. The statement follows the trailer's checksum,
-/// because earlier releases would read a longer trailer as one with a lane.
+/// The magic bytes before the `Statement`, which describes the sender's configuration and history. It is placed after the trailer's
+/// checksum, because earlier releases would mistake extra bytes inside the trailer for a `LaneAddress`.
 const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
-/// The size of the passed decree, which follows the common fields in some answers.
+/// The size of the field `passed`, which follows the common fields in some answers.
 const PASSED: u16 = 8;
-/// The value that fills the field of the passed decree when a message has no such decree, but further fields follow.
+/// The placeholder that is encoded when `passed` is `None` and further fields follow.
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
-/// The size of the voting status. It is the last field, and is too short for earlier releases to mistake it for a lane.
+/// The size of the voting status. It is the last field, and is shorter than a `LaneAddress`, so earlier releases do not mistake it for one.
 const VOTING_STATUS: u16 = 16;
-/// The generation of a directory that may not vote.
+/// This value in the generation field means that the member may not vote.
 const IN_DOUBT: u64 = u64::MAX;
 /// The longest trailer to read. Later versions may add fields before the checksum.
 const MAX_SIZE: u16 = 1024;
@@ -43,30 +43,31 @@ pub struct Announcement {
     pub highest_version: u16,
     /// The sender's features, one bit each, up to bit 31.
     pub features: u64,
-    /// The length of the largest vote that the sender takes. It travels in the upper half of the features; earlier releases send none.
+    /// The maximum length of a vote that the sender accepts. It is encoded in the upper 32 bits of the features. Earlier releases do not
+    /// send it.
     pub max_vote_len: Option<NonZeroU32>,
     /// A random number that identifies the process.
     pub incarnation: u64,
-    /// Its data directory.
+    /// The id of the sender's data directory.
     pub directory: DirectoryId,
-    /// What it knows about the identity of its set.
+    /// What the sender knows about the identity of its set.
     pub claim: SetClaim,
     /// The sender's configured address.
     pub ip: Ipv4Addr,
-    /// The port where it listens for packets.
+    /// The port on which the sender listens for packets.
     pub rsl_port: u16,
-    /// The port where it serves its log.
+    /// The port on which the sender serves its log.
     pub learn_port: u16,
-    /// In a StatusResponse: the sender has got its vote of this decree chosen. Only earlier releases read it.
+    /// In a StatusResponse: the vote that the sender proposed for this decree is chosen. Only earlier releases read this field.
     pub passed: Option<Decree>,
     /// The sender's end of a lane (an additional, faster connection) that the sender offers or accepts on this connection.
     pub lane: Option<LaneAddress>,
-    /// Whether the sender's directory may vote. Earlier releases send no voting status, and know no
-    /// [summaries](super::Named::Summary).
+    /// Whether the sender may vote. Earlier releases do not send this field, and do not understand [`Summary`](super::Named::Summary)
+    /// messages either.
     pub voting_status: Option<VotingStatus>,
     /// The sender's configuration and history. Earlier releases send no statement.
     pub statement: Option<Statement>,
-    /// Further facts about the sender, which travel only after a statement. Releases before 1.2.0 send no supplement.
+    /// Further facts about the sender, which are sent only if `statement` is present. Releases before 1.2.0 do not send them.
     pub supplement: Option<Supplement>,
 }
 
@@ -75,9 +76,9 @@ pub struct Announcement {
 pub enum VotingStatus {
     /// The member's directory is new or may have lost data, and the member knows that.
     InDoubt,
-    /// The member's directory may vote.
+    /// The member may vote.
     Sound {
-        /// The generation of its directory.
+        /// The generation of the member's directory: a counter that rises whenever the member regains its right to vote.
         generation: u64,
         /// The newest decree in the directory when this process started.
         began_with: Decree,
@@ -90,7 +91,7 @@ pub enum VotingStatus {
 pub struct LaneAddress(pub [u8; LANE as usize]);
 
 impl Announcement {
-    /// This announcement with the fields that belong to one message: a chosen decree, and the sender's end of a lane.
+    /// A copy of this announcement with the fields that vary from message to message: a chosen decree, and the sender's `LaneAddress`.
     #[must_use]
     pub const fn with(self, passed: Option<Decree>, lane: Option<LaneAddress>) -> Announcement {
         Announcement { passed, lane, ..self }
@@ -100,17 +101,18 @@ impl Announcement {
     pub const LINKS: u64 = 1;
     /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress).
     pub const LANES: u64 = 2;
-    /// The feature bit of replicas that accept lanes on a trunk, which the replicas of two processes share [V7-28].
+    /// The feature bit of replicas that accept a trunk as an additional connection (a lane) [V7-28].
     pub const TRUNKS: u64 = 4;
     /// The feature bit of replicas that know non-voting members, take over when asked, and describe their set on the learn port.
     pub const OPERATIONS: u64 = 8;
     /// The feature bit of replicas that send and know [receipts](super::Named::Receipt).
     pub const RECEIPTS: u64 = 16;
-    /// The feature bit of replicas that understand [notes](super::Named::MemberNote) about the members that an operator wants.
+    /// The feature bit of replicas that understand [`MemberNote`](super::Named::MemberNote) messages, which coordinate a change of the
+    /// members.
     pub const WISHES: u64 = 32;
     /// The feature bit of replicas whose `Replicated` reads requests with an idempotency key.
     pub const KEYS: u64 = 64;
-    /// The feature bit of replicas whose `Replicated` knows positions that name their history.
+    /// The feature bit of replicas whose `Replicated` understands command positions that also identify the history of the set.
     pub const NAMED_POSITIONS: u64 = 128;
 
     /// The announcement of a process that knows nothing about its set yet.
@@ -223,7 +225,7 @@ impl Announcement {
         if checksum(fields).to_le_bytes() != *sum {
             return None;
         }
-        // The statement has no checksum of its own, because the packet's checksum covers it.
+        // The `Statement` has no checksum of its own, because the packet's checksum covers it.
         let stated = bytes.slice_ref(rest[length.into()..].strip_prefix(STATEMENT).unwrap_or_default());
         let mut stated = Reader::new(&stated);
         let statement = Statement::read(&mut stated).ok();
@@ -231,7 +233,7 @@ impl Announcement {
         Some(Announcement { statement, supplement, ..Announcement::read(&bytes.slice_ref(fields)).ok()?? })
     }
 
-    /// Returns `None` for a trailer without a directory.
+    /// Decodes the fields of an announcement. Returns `None` if they contain no directory id.
     fn read(fields: &Bytes) -> Result<Option<Announcement>, DecodeError> {
         let mut reader = Reader::new(fields);
         reader.skip("magic and length", MAGIC.len() as u64 + 2)?;

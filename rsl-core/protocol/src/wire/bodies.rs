@@ -20,7 +20,7 @@ bodies! {
         pub accepted: Decree,
         /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
         pub chosen: Decree,
-        /// No proposal of an earlier primary is chosen after this decree. 0 before this primary's first vote is chosen.
+        /// No proposal of an earlier primary can be chosen after this decree. The field is 0 until this primary's first vote is chosen.
         pub fence: Decree,
         /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
         pub asks_for_lease: bool,
@@ -32,9 +32,9 @@ bodies! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct HeartbeatResponse {
-        /// The time in the heartbeat.
+        /// The `at` of the heartbeat that this message answers.
         pub at: Instant,
-        /// The heartbeat's `accepted`, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
+        /// The field `accepted` of the heartbeat, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
         pub durable_decree: Decree,
         /// For this long, the secondary promises not to help elect another primary.
         pub lease: Duration,
@@ -51,7 +51,7 @@ bodies! {
     /// Identifies a batch of forwarded requests. It is embedded in other bodies, so no field can be added.
     #[derive(Copy)]
     pub struct BatchId {
-        /// The sender's run number, which it draws anew at each start.
+        /// A random number that the sender chooses anew each time it starts.
         pub run: u64,
         /// The number of the batch. It counts from 1 in each term.
         pub number: u64,
@@ -60,13 +60,13 @@ bodies! {
     /// A batch of requests for the primary.
     #[non_exhaustive]
     pub struct Forward {
-        /// The name of the batch.
+        /// The id of the batch.
         pub id: BatchId,
-        /// The requests. None is empty.
+        /// The requests, each at least one byte long.
         pub requests: Vec<Bytes>,
     }
 
-    /// Where the primary has put forwarded batches.
+    /// Says which log entry contains the batches that a secondary has forwarded to the primary.
     #[non_exhaustive]
     pub struct Placement {
         /// The decree of the vote.
@@ -75,18 +75,18 @@ bodies! {
         pub batches: Vec<(BatchId, u32)>,
     }
 
-    /// Repeats a member's statement (its configuration and history), and says how far its log reaches. The member sends a summary about
-    /// once a second while its log grows.
+    /// Reports a member's configuration and history again, and says how far its log reaches. The member sends a summary about once a second
+    /// while its log grows.
     #[non_exhaustive]
     pub struct Summary {
         /// The incarnation (the random number of the process) in the member's announcement.
         pub incarnation: u64,
-        /// The generation of the member's directory [V7-46].
+        /// The generation of the member's directory: a counter that rises whenever the member regains its right to vote [V7-46].
         pub generation: u64,
         /// A chosen decree that the member's log holds durably. 0 while the member may not vote.
         pub held: Decree,
-        /// For receivers of a release that does not know the field `statement`: the hash of the member's history after some decrees of its
-        /// configuration, in ascending order.
+        /// Pairs of a decree in the member's configuration and the hash of its history up to that decree, in ascending order. They are for
+        /// earlier releases, which do not know the field `statement`.
         pub checksums: Vec<(Decree, u64)>,
         /// The member wants to copy a checkpoint of this decree or a later one, because its files were deleted. It is 0
         /// if the member wants none.
@@ -106,44 +106,43 @@ bodies! {
         pub configuration: u32,
         /// The sender may vote, and has applied nearly everything.
         pub is_ready: bool,
-        /// A caller at the sender waits for a change of the members, so the sender wants notes in return.
+        /// A caller at the sender waits for a change of the members, so the sender asks for `MemberNote` messages in return.
         pub is_asking: bool,
-        /// For the primary: the members that the sender's caller wants.
+        /// Sent to the primary: the member list that a caller at the sender has requested.
         pub offer: Option<WishOffer>,
-        /// From the primary: what the change to the wanted members waits for.
+        /// Sent by the primary: what the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
-        /// The member whose offer `obstacle` refers to. `None` if it refers to the wanted members that are already
-        /// recorded.
+        /// The member whose `offer` is held up by `obstacle`. `None` if `obstacle` holds up a change that is already recorded.
         pub obstacle_of: Option<MemberId>,
-        /// Which notes the sender has received. Release 1.1.0 does not send this field.
+        /// Which `MemberNote` messages the sender has received. Release 1.1.0 does not send this field.
         pub echo: Option<Echo>,
     }
 
-    /// What a `MemberNote` says about the notes of the other members. It is embedded in another body, so no field can
-    /// be added.
+    /// The part of a `MemberNote` that acknowledges such messages from the other members. No field can be added, because this struct is
+    /// embedded in another message body.
     pub struct Echo {
-        /// The number of this note. It rises by one, from a random number at the start of the process.
+        /// The sequence number of this `MemberNote`. Each process starts at a random number, and counts up by one.
         pub round: u64,
         /// The owner of the ballot that the sender has promised.
         pub promised: MemberId,
         /// The sender's application has a state, or needs no copy of a state.
         pub has_state: bool,
-        /// The members whose notes reach the sender, each with the `round` of its last note.
+        /// The members from which the sender receives `MemberNote` messages, each with the last `round` received.
         pub heard: Vec<(MemberId, u64)>,
-        /// From the primary: for each member, the `round` of one of that member's notes. Since that note, a majority has followed the
-        /// primary in this configuration, with no change under way.
+        /// Sent by the primary: pairs of a member and the `round` of a `MemberNote` from that member. The primary confirms that, since that
+        /// message, a majority has followed it in this configuration, and no change has been under way.
         pub confirmed: Vec<(MemberId, u64)>,
     }
 
-    /// The members that a caller wants. It is embedded in another body, so no field can be added.
+    /// A caller's request for a new list of members. No field can be added, because this struct is embedded in another message body.
     pub struct WishOffer {
         /// The wanted members, with the application's configuration cookie.
         pub members: MemberSet,
-        /// The wanted members are recorded even if the new voters have no working majority.
+        /// The primary records the requested members even if no majority of the new voters is working.
         pub is_patient: bool,
         /// The change is made even if the new voters have no working majority.
         pub is_forced: bool,
-        /// The features that the new members have announced.
+        /// Each new member, with the feature bits that it has announced.
         pub newcomers: Vec<(MemberId, u64)>,
     }
 
@@ -156,28 +155,27 @@ bodies! {
         pub sent_at: Instant,
         /// The sender lacks a recent report from the receiver, and asks for one on the same connection.
         pub wants_answer: bool,
-        /// The version of its application.
+        /// The version of the sender's application.
         pub version: u32,
-        /// Its wall clock, in microseconds since 1970.
+        /// The sender's wall clock, in microseconds since 1970.
         pub clock: u64,
-        /// The time that a majority of the clocks has reached, if the sender hears a majority. Otherwise 0.
+        /// The latest time that the clocks of a majority have reached. It is 0 unless the sender is in contact with a majority.
         pub majority_clock: u64,
-        /// The sender's running checksum of the answers after some decrees, in ascending order.
+        /// Pairs of a decree and the sender's running checksum of all answers up to that decree, in ascending order.
         pub answers: Vec<(Decree, u64)>,
-        /// The running checksum of the answers after single commands, around the first command that the receiver has
-        /// answered differently.
+        /// The running checksum of the answers after each of a few commands. These commands surround the first command that the receiver
+        /// has answered differently.
         pub command_checksums: Vec<(CommandPosition, u32)>,
         /// The newest digests of its state, in ascending order of their decrees.
         pub digests: Vec<(Decree, u64)>,
         /// The commands that the members have agreed to skip.
         pub skips: Vec<CommandPosition>,
-        /// The command that the sender has not applied and waits to skip.
+        /// The command at which the sender has paused, while it waits for the members to agree to skip that command.
         pub waits_to_skip: Option<CommandPosition>,
-        /// The newest decree at which the sender's state has matched the digest in the log, or 0. `None` if the sender
-        /// computes no digests.
+        /// The newest decree at which the sender's own digest matched the digest in the log, or 0. `None` if the sender computes no
+        /// digests.
         pub reproduced: Option<Decree>,
-        /// The sender wants a digest after this decree, which is the decree of its newest checkpoint or of a digest
-        /// that it has left out.
+        /// The sender asks for a digest after this decree. At this decree, the sender took its newest checkpoint or skipped a digest.
         pub wants_digest_after: Option<Decree>,
         /// Why the sender's last checkpoint has failed: in the application's `save`, or in the check of the saved checkpoint.
         pub failed_proof: Option<Bytes>,
@@ -187,16 +185,16 @@ bodies! {
         pub digest_took: Option<Duration>,
     }
 
-    /// The part of a [`ServiceReport`] about the sender's state. It is embedded in that body, so no field can be
-    /// added [V7-58].
+    /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct lies in the middle of the
+    /// report [V7-58].
     pub struct StateReport {
         /// The version of the set, as the sender's state records it.
         pub set_version: u32,
-        /// The newest version that has applied commands to the state since the state last matched a digest in the log.
+        /// The newest service version that has applied commands to the state since the state last matched a digest in the log.
         pub applied_by: u32,
-        /// The oldest version that computes the digest as this build does.
+        /// The oldest service version that computes the digest as this build does.
         pub digest_since: u32,
-        /// The way in which a state helper of the library computes the digest, or 0.
+        /// Identifies the method by which one of the library's state helpers computes the digest. It is 0 if no helper computes it.
         pub digest_scheme: u32,
         /// The sender has a state, and nothing has been found wrong with that state.
         pub is_sound: bool,
@@ -206,10 +204,10 @@ bodies! {
         pub readable_through: Decree,
         /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,
-        /// If `digest_scheme` is not 0, the report's `digests` travel here between members.
-        /// `ServiceReport::with_digests_moved` says why.
+        /// If `digest_scheme` is not 0, `ServiceReport::digests` is transmitted in this field instead, so that release 1.1.0 does not see
+        /// the digests. See `ServiceReport::with_digests_moved`.
         pub digests: Vec<(Decree, u64)>,
-        /// See `digests`.
+        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0, for the same reason as `digests`.
         pub reproduced: Option<Decree>,
     }
 
@@ -220,29 +218,29 @@ bodies! {
     pub struct Reminder {
         /// The incarnation (the random number of the process) in the announcement that this reminder answers.
         pub incarnation: u64,
-        /// The highest generation that the receiver has announced.
+        /// The highest directory generation that the receiver has announced (see `Summary::generation`).
         pub generation: u64,
-        /// A chosen decree that the receiver's log has held in that generation.
+        /// A chosen decree that the receiver's log has held while its directory had the generation above.
         pub held: Decree,
-        /// Why the sender refuses the receiver. `None` if the receiver's directory is new or may have lost data. Such a receiver has passed
-        /// the check, and only has to learn the generation.
+        /// Why the sender refuses the receiver. `None` if the receiver is not refused, and only needs the field `generation` because its
+        /// directory is new or may have lost data.
         pub refusal: Option<Refusal>,
-        /// The sender's configuration, and its history at the decrees that the receiver has stated.
+        /// The sender's configuration, and the hashes of its history at the same decrees for which the receiver has sent hashes.
         pub statement: Option<Statement>,
         /// The [rank](super::Reach::rank) of the ballot that the receiver has reported with the decree `held`.
         pub ballot: Option<u64>,
-        /// Replaces `held` if the receiver's present process has reported the decree. Earlier releases compare `held`
-        /// with their log at the start of the process, and would wrongly conclude that their directory is an old copy.
+        /// Sent instead of `held` if the receiver has reported the decree since its last start. A receiver of an earlier release compares
+        /// `held` with the log that it started with, and would wrongly conclude that its directory is an old copy.
         pub held_in_this_run: Option<Decree>,
-        /// If the refusal is `OtherSet`: whether the sender's identity is provisional, and its history continues the
+        /// Set if the refusal is `OtherSet`. True if the sender's set identity is provisional and the sender's history continues the
         /// receiver's history [V7-48].
         pub continues_history: Option<bool>,
     }
 }
 
 impl ServiceReport {
-    /// Hides the digests from release 1.1.0, which would compare them with its own digests whatever their scheme. A
-    /// second call restores them.
+    /// Moves the digests into `state`, where release 1.1.0 does not see them. That release would compare them with its own digests even if
+    /// `digest_scheme` differs. A second call moves them back.
     #[must_use]
     pub fn with_digests_moved(mut self) -> ServiceReport {
         if let Some(state) = self.state.as_mut().filter(|state| state.digest_scheme != 0) {

@@ -8,9 +8,9 @@ use std::sync::LazyLock;
 
 use crc_fast::{CrcParams, Digest};
 
-/// P, which is also the checksum of the empty string [WIRE-53] [WIRE-55].
+/// The polynomial P, which is also the checksum of the empty string [WIRE-53] [WIRE-55].
 pub const EMPTY: u64 = 0xA795_D0F2_9B4D_CDF8;
-/// P in the notation of CRC catalogues, with the highest power first.
+/// The polynomial P as CRC catalogues write it, with the highest power first.
 const POLYNOMIAL: u64 = EMPTY.reverse_bits();
 /// The check value of CRC catalogues: the checksum of the digits 1 to 9.
 const CHECK: u64 = 0x69BC_7A5D_9767_AF72;
@@ -27,7 +27,8 @@ pub fn checksum(bytes: &[u8]) -> u64 {
 /// The checksum of A || B from the checksum of A, the checksum of B and the length of B [WIRE-56].
 #[must_use]
 pub fn combine(a: u64, b: u64, length_b: u64) -> u64 {
-    // F(a, B) = F(a xor P, zeroes) xor F(P, B), and a zero byte is a multiplication by x^8.
+    // Let F(r, B) be the register after the bytes B if it starts as r. Then F(a, B) = F(a xor P, zeroes) xor F(P, B), and each zero byte
+    // multiplies the register by x^8.
     let mut zeroes = a ^ EMPTY;
     let mut rest = length_b;
     while rest > 0 {
@@ -40,7 +41,7 @@ pub fn combine(a: u64, b: u64, length_b: u64) -> u64 {
 /// x^(8 * 2^k) for each k. 2^k zero bytes multiply the register by this value.
 static POWERS: [u64; 64] = {
     let mut powers = [0; 64];
-    // The lowest bit stands for the highest power: 1 is the top bit, x^8 eight below it.
+    // The bit order is reversed: the top bit stands for x^0, and x^8 is eight bits below it.
     powers[0] = 1 << (63 - 8);
     let mut k = 1;
     while k < 64 {
@@ -50,10 +51,12 @@ static POWERS: [u64; 64] = {
     powers
 };
 
-/// Up to this length, a table is faster than setting up the vector instructions. Packet headers and typical answers are that short.
+/// Up to this input length, a table look-up is faster than setting up the vector instructions. Packet headers and typical answers are below
+/// this length.
 const SHORT: usize = 24;
 
-/// Row `k` holds the register that each byte leaves when `k` zeroes follow it. The eight look-ups for a word do not wait for each other.
+/// `BYTES[k][b]` is the CRC register after the byte `b` and `k` zero bytes. So the eight look-ups for a 64-bit word are independent of each
+/// other.
 static BYTES: [[u64; 256]; 8] = {
     let mut products = [[0; 256]; 8];
     let mut at = 0;
@@ -125,7 +128,7 @@ impl Checksum {
         self.register = advance(self.register, bytes);
     }
 
-    /// Adds bytes if only their checksum and length are known.
+    /// Extends the checksum by bytes of which only the checksum and the length are known.
     pub fn append(&mut self, checksum: u64, length: u64) {
         self.register = combine(self.register, checksum, length);
     }

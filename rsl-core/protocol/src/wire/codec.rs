@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
     /// A member set in the layout of `version` [WIRE-70].
     ///
     /// # Errors
-    /// When it does not fit or exceeds a limit [WIRE-71] [WIRE-72] [HARD-10].
+    /// If the bytes end inside the set, or the set exceeds a limit [WIRE-71] [WIRE-72] [HARD-10].
     pub fn member_set(
         &mut self,
         version: ProtocolVersion,

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use super::{BatchId, DecodeError, Header, Heartbeat, HeartbeatResponse, Named, Prepare, parcel};
 use crate::types::{Decree, Instant, ProtocolVersion};
 
-/// The contents of a parcel. [`Named`] has these and all other messages.
+/// The contents of a parcel, a message that only this library knows. [`Named`] covers these messages and all others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parcel {
     /// The primary is alive.
     Pulse(Pulse),
-    /// The answer to a pulse.
+    /// The answer to a heartbeat.
     Follows(Follows),
     /// The primary's votes up to this decree are chosen.
     Chosen(Decree),
@@ -29,13 +29,13 @@ pub enum Parcel {
 /// A primary's heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pulse {
-    /// The primary's clock. Later pulses have later times.
+    /// The primary's clock. Later heartbeats have later times.
     pub at: Instant,
     /// The decree of the primary's newest vote.
     pub accepted: Decree,
     /// The decree of the primary's last chosen vote, or 0 before its first vote is chosen.
     pub chosen: Decree,
-    /// No proposal of an earlier primary is chosen after this decree. 0 before this primary's first vote is chosen.
+    /// No proposal of an earlier primary can be chosen after this decree. The field is 0 until this primary's first vote is chosen.
     pub fence: Decree,
     /// Whether the primary asks for a lease. If not, it has given up all earlier leases.
     pub asks_for_lease: bool,
@@ -43,12 +43,12 @@ pub struct Pulse {
     pub may_save: bool,
 }
 
-/// A secondary's answer to a pulse.
+/// A secondary's answer to a heartbeat ([`Pulse`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follows {
-    /// The time in the pulse.
+    /// The `at` of the heartbeat that this message answers.
     pub at: Instant,
-    /// The pulse's `accepted`, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
+    /// The field `accepted` of the heartbeat, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
     pub rests_at: Decree,
     /// For this long, the secondary promises not to help elect another primary.
     pub lease: Duration,
@@ -59,7 +59,7 @@ pub struct Follows {
 }
 
 impl Parcel {
-    /// Whether this Prepare is only the envelope of a parcel.
+    /// Whether this Prepare only carries a [`Parcel`], and is not a real Prepare.
     #[must_use]
     pub fn is_in(prepare: &Prepare) -> bool {
         parcel::is_in(prepare)

@@ -60,8 +60,8 @@ impl Message {
         })
     }
 
-    /// Decodes the payload of a packet. A packet may not carry a request for the learn port, but it may have the
-    /// message id of parcels [WIRE-12] [V7-31].
+    /// Decodes the payload of a packet. A packet may not carry a request for the learn port, but it may have the additional message id that
+    /// only this library uses [WIRE-12] [V7-31].
     ///
     /// # Errors
     /// Those of [`Message::decode`], and for ids 8 and 9.

@@ -15,7 +15,7 @@ pub enum DecodeError {
         offset: usize,
         /// The size of the field.
         needed: u64,
-        /// The number of bytes from there to the end.
+        /// The number of bytes from the start of the field to the end of the input.
         available: usize,
     },
     /// A version other than 1 to 6 [WIRE-76].
@@ -48,12 +48,12 @@ pub enum DecodeError {
     /// The computed checksum of a packet or record differs from the stored one.
     #[error("checksum {found:#018x} where {expected:#018x} was computed")]
     BadChecksum {
-        /// Computed from the bytes.
+        /// The checksum that was computed from the bytes.
         expected: u64,
-        /// Stored in the bytes.
+        /// The checksum that is stored in the bytes.
         found: u64,
     },
-    /// A packet size below its header or above the limit [WIRE-48].
+    /// The packet size is smaller than the packet header, or above the limit [WIRE-48].
     #[error("packet size {size} outside 20..={limit}")]
     BadPacketSize {
         /// The size field.
@@ -88,7 +88,7 @@ pub enum EncodeError {
     TooLong {
         /// What is too long.
         what: &'static str,
-        /// Its length.
+        /// The actual length.
         length: u64,
     },
     /// A request without bytes. Legacy replicas cannot decode it [HARD-312].

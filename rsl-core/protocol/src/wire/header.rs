@@ -16,13 +16,12 @@ pub(super) const CHECKSUM_FIELD: std::ops::Range<usize> = 6..14;
 pub(super) const ID_FIELD: std::ops::Range<usize> = 18..20;
 /// The size of the first two fields, version and length.
 pub const PREFIX_SIZE: usize = 6;
-/// The version field of a vote with a [`Link`](super::Link) [V7-11]. The checksum does not cover this field, so the number
-/// differs in more than one bit from those of versions 1 to 6.
+/// The version field of a vote with a [`Link`](super::Link) [V7-11]. The checksum does not cover this field, so the value is chosen so that
+/// no single bit flip turns it into a version from 1 to 6.
 pub(super) const LINKED: u16 = 0x0700;
 
 impl Header {
-    /// The header as a reader of its version gets it: without the fields that the version does not have
-    /// [WIRE-111].
+    /// The header as it would be after encoding and decoding: without the fields that its protocol version lacks [WIRE-111].
     #[must_use]
     pub fn as_read(&self) -> Header {
         let mut header = *self;
@@ -41,7 +40,7 @@ impl Header {
 pub struct RawHeader {
     /// The header values.
     pub header: Header,
-    /// The length field. At least the base size, otherwise unchecked.
+    /// The length field. It is checked only to be at least the size of the header.
     pub length: u32,
     /// The message id, which may be unknown.
     pub id: u16,

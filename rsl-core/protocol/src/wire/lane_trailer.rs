@@ -11,7 +11,7 @@ pub const LANE_TRAILER: usize = 48;
 /// The position of the message length in the header.
 const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
 
-/// The trailer for an end of a lane.
+/// Encodes the trailer that carries the sender's lane address.
 pub fn lane_trailer(lane: &LaneAddress) -> Bytes {
     let mut out = BytesMut::with_capacity(LANE_TRAILER);
     out.put_slice(MAGIC);
@@ -21,7 +21,7 @@ pub fn lane_trailer(lane: &LaneAddress) -> Bytes {
     out.freeze()
 }
 
-/// The end of a lane, if these bytes are a trailer.
+/// Decodes the peer's lane address. `None` if the bytes are not a lane trailer.
 pub fn read_lane_trailer(bytes: &[u8]) -> Option<LaneAddress> {
     let (fields, sum) = bytes.first_chunk::<LANE_TRAILER>()?.split_at(LANE_TRAILER - 8);
     let address = fields.strip_prefix(MAGIC)?;
@@ -33,7 +33,7 @@ pub fn may_be_lane_trailer(bytes: &[u8]) -> bool {
     bytes.iter().zip(MAGIC).all(|(byte, magic)| byte == magic)
 }
 
-/// Adds the offer of a lane to an encoded request.
+/// Appends a trailer that offers a lane (an additional, faster connection) to an encoded request.
 pub fn offer_lane(request: &Bytes, lane: &LaneAddress) -> Bytes {
     let mut out = BytesMut::from(&request[..]);
     out.put_slice(&lane_trailer(lane));
@@ -42,7 +42,7 @@ pub fn offer_lane(request: &Bytes, lane: &LaneAddress) -> Bytes {
     out.freeze()
 }
 
-/// The lane offered in a request, which was decoded from `bytes`.
+/// The address of the lane (an additional, faster connection) that the request `message` offers. `bytes` is the encoded request.
 pub fn offered_lane(message: &Message, bytes: &[u8]) -> Option<LaneAddress> {
     read_lane_trailer(bytes.get(usize::try_from(message.encoded_len()).ok()?..)?)
 }

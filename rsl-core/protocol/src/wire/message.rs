@@ -29,7 +29,7 @@ pub enum MessageId {
     FetchCheckpoint = 9,
     /// A vote for another member set is chosen.
     ReconfigurationDecision = 10,
-    /// The configuration named in a message is defunct.
+    /// Tells the receiver that the configuration named in its message is defunct (retired).
     DefunctConfiguration = 11,
     /// Invites a replica to a later configuration.
     Join = 12,
@@ -102,8 +102,8 @@ impl Header {
         Position::new(self.decree, self.ballot)
     }
 
-    /// In a Prepare or a status: the ballot of the sender's newest vote, if that vote is linked. It travels in the payload, as the
-    /// ballot's number and the index of its owner among the members in the order of their ids.
+    /// In a Prepare or a status: the ballot of the sender's newest vote, if that vote is linked. The result is the ballot's number, and the
+    /// index of the ballot's owner among the members sorted by id. Both are sent in the payload.
     #[must_use]
     pub fn linked_ballot(&self) -> Option<(u32, usize)> {
         let owner = usize::try_from(self.payload & u64::from(u32::MAX)).ok()?.checked_sub(1)?;
@@ -125,8 +125,7 @@ pub type PrimaryCookie = Bytes;
 /// A candidate's Prepare [WIRE-90].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepare {
-    /// Its decree is that of the newest vote that the candidate has accepted. Its ballot is the one that the
-    /// candidate asks promises for.
+    /// The header holds the decree of the candidate's newest accepted vote, and the ballot for which the candidate requests promises.
     pub header: Header,
     /// The candidate's primary cookie. Version 1 does not carry it.
     pub cookie: PrimaryCookie,
@@ -162,7 +161,7 @@ pub struct StatusResponse {
 /// What other replicas can fetch from a replica, as StatusResponse and Join report it [XFER-8].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogRange {
-    /// The first decree of its oldest log file.
+    /// The first decree in the replica's oldest log file.
     pub min_decree_in_log: Decree,
     /// The decree of its newest checkpoint, 0 if there is none.
     pub checkpointed_decree: Decree,
@@ -173,7 +172,7 @@ pub struct LogRange {
 /// An invitation to the sender's configuration [WIRE-97].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// Its decree is one below the first decree of the configuration (modulo 2^64).
+    /// The decree in this header is one below the first decree of the configuration (modulo 2^64).
     pub header: Header,
     /// The sender's learn port.
     pub learn_port: u16,
@@ -182,8 +181,8 @@ pub struct Join {
 }
 
 impl Join {
-    /// The run number that the invited member drew at its start, if the sender knew it before the members changed. Otherwise 0. The number
-    /// travels in place of the checksum [V7-29].
+    /// The random number that the invited member chose when it started, if the sender knew that number before the members changed.
+    /// Otherwise 0. The number is sent in the checksum field [V7-29].
     #[must_use]
     pub const fn known_run(&self) -> u64 {
         self.header.checksum
@@ -205,7 +204,7 @@ pub struct Bootstrap {
     pub members: MemberSet,
 }
 
-/// A decoded message as legacy replicas see it: the envelope of a [`Named`](super::Named).
+/// A decoded message as legacy replicas see it. It serves as the envelope in which a [`Named`](super::Named) message is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Id 1.

@@ -41,8 +41,8 @@ macro_rules! messages {
     ) => {
         /// A message, named for its meaning and not for the legacy message (the envelope) that carries it.
         ///
-        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)) does not transmit the decree and the ballot's member
-        /// of its header. So the receiver compares `ballot.id`.
+        /// A parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)) transmits neither `header.decree` nor
+        /// `header.ballot.member`. So the receiver compares ballots by `ballot.id` alone.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Named {
@@ -80,7 +80,8 @@ macro_rules! messages {
         }
 
         impl Message {
-            /// Which message this envelope holds. No body is read, so a malformed message may still open as [`Named::Unknown`].
+            /// The kind of message that this legacy message carries. The body is not read, so a malformed message may later be decoded as
+            /// [`Named::Unknown`] instead.
             #[must_use]
             #[inline]
             pub fn kind(&self) -> Kind {
@@ -214,8 +215,8 @@ messages! {
         JoinRequest(Header),
         Bootstrap(Bootstrap),
     }
-    // Status queries under the promised ballot, with a marker in place of the checksum. Nobody verifies that field, so a legacy
-    // replica answers them like any other query [WIRE-81] [V7-30].
+    // A signal is a status query that carries the sender's promised ballot, and a marker in its checksum field. Nobody verifies that field,
+    // so a legacy replica answers a signal like any other query [WIRE-81] [V7-30].
     signals {
         /// The owner of the ballot waits for a long message that is on its way, and asks the others to postpone elections.
         b"RSLbusy " => Busy,
@@ -228,7 +229,7 @@ messages! {
         /// The sender asks its primary for heartbeats.
         b"RSLsubs " => Subscribe,
     }
-    // Messages with a body of our own; `parcel.rs` has their bytes.
+    // Parcels are messages with a body that only this library knows. `parcel.rs` encodes them.
     parcels {
         /// The primary is alive. Unlike an empty vote, this needs no disk.
         1 => Heartbeat(Heartbeat): PARCEL,
@@ -244,38 +245,39 @@ messages! {
         6 => ForwardRepeated(BatchId): PARCEL,
         /// The primary has no room for this batch, and will never propose it.
         7 => ForwardRefused(BatchId): PARCEL,
-        /// A long message between the two members is making progress. The sender of that message cannot see this once
-        /// its bytes are in the buffers along the way.
+        /// Confirms that a long message between the two members is still arriving. The sender of the long message cannot see that itself
+        /// once the bytes are in network buffers.
         8 => Receipt(()): PARCEL,
         /// Repeats the sender's configuration and history, and says how far its log reaches.
         9 => Summary(Summary): PARCEL,
-        /// Answers a member that the sender refuses, or whose directory is new or may have lost data.
+        /// The answer to a member that the sender refuses, or whose directory is new or may have lost data.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
-        /// The primary gives up its leadership. The list has a batch for each run of the receiver (each restart begins a new run), and the
-        /// primary has proposed no later batch of that run.
+        /// The primary gives up its leadership. For each `BatchId::run` of the receiver, the list names a forwarded batch. The primary has
+        /// proposed no later batch with the same `run`.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,
         /// The version, the clock and the checksums of the sender's application.
         12 => ServiceReport(ServiceReport): PARCEL,
         /// A `ServiceReport` in answer to a report that asks for one.
         13 => ServiceAnswer(ServiceReport): MessageTraits { is_answer: true, ..PARCEL },
-        /// The sender's progress in a change to the members that an operator wants.
+        /// Reports the sender's progress in a change of the members that an operator has requested.
         14 => MemberNote(MemberNote): PARCEL,
-        /// The primary is about to give up its leadership, and this member should start the first election.
+        /// The primary is about to give up its leadership, and the named member should start the first election.
         15 => Successor(MemberId): PARCEL,
     }
     others {
-        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The message counts
-        /// for no majority, and its ballot does not travel.
+        /// A non-voting member, or a member that lacks the application's state, has logged a vote. The message counts for no majority, and
+        /// its ballot is not transmitted.
         VoteLearned(Header): MessageId::VoteAccepted.traits(),
         /// Asks which decree a consistent read must wait for. The response repeats the number.
         ReadIndexQuery(Header, u64): PROMPT_QUERY,
         /// The sender's newest durable vote, for a consistent read.
         ReadIndexResponse(ReadIndexResponse): MessageId::StatusResponse.traits(),
-        /// Asks what a member holds, and whether it may have lost something. The response repeats the number.
+        /// Asks a member for its newest vote and promise, and whether it may have lost data. The response repeats the query's number.
         Inquiry(Header, u64): PROMPT_QUERY,
         /// The sender's newest vote and promise, and whether it may have lost something.
         InquiryResponse(InquiryResponse): INQUIRY_RESPONSE,
-        /// A parcel that is malformed, or of a later release, still in its envelope. The receiver drops it.
+        /// A message of this library that is malformed or comes from a later release. It is left in the Prepare that carried it, and the
+        /// receiver drops it.
         Unknown(Prepare): PARCEL,
     }
 }

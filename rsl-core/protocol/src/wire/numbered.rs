@@ -1,4 +1,4 @@
-//! Numbered questions: anonymous status queries whose decree is a number that the answer repeats [V7-29].
+//! Status queries without a sender, whose decree field holds a number that the answer repeats [V7-29].
 //!
 //! Such a query names no member and no configuration, so it changes nothing at the receiver, and legacy replicas answer
 //! it like any other query. Only this library sends such queries, so the answer may say more than an ordinary
@@ -8,28 +8,28 @@
 use super::{Header, Kind, Message, Named, StatusResponse};
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 
-/// The first number of each kind of question. No real decree is that high.
+/// Each kind of numbered query has its own range of values in the decree field, which starts here. No real decree is that high.
 const READS: u64 = 1 << 62;
 const INQUIRIES: u64 = READS + (1 << 61);
 /// The value of `last_received_ago` that says that the sender's newest vote is chosen.
 const CHOSEN: i64 = i64::MIN;
-/// The values of `state` for a directory that may have lost something. The numbers of the roles end at 4.
+/// The values of the `state` field with which a member reports that it may have lost data. The values up to 4 are roles.
 const WITHOUT_HISTORY: u32 = 16;
 const WITH_HISTORY: u32 = 17;
 /// The role that is assumed for a member whose directory may have lost data.
 const INITIALIZING: u32 = 4;
 
-/// A numbered question. The numbers are below 2^61.
+/// A status query with a number that the answer repeats. The numbers are below 2^61.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Numbered {
-    /// Which decree must a consistent read wait for?
+    /// Asks which decree a consistent read must wait for.
     Read(u64),
-    /// What does the member hold, and may it have lost something?
+    /// Asks a member for its newest vote and promise, and whether it may have lost data.
     Inquiry(u64),
 }
 
 impl Numbered {
-    /// The question with this decree and ballot, if it is a numbered one.
+    /// Decodes a numbered query from the decree and ballot of a status query. `None` for an ordinary status query.
     fn of(query: Position) -> Option<Numbered> {
         match query.decree.0 {
             _ if query.ballot != Ballot::EMPTY => None,
@@ -62,14 +62,14 @@ impl Header {
 }
 
 impl Message {
-    /// An anonymous [`Named::Inquiry`] in its envelope, for constant functions.
+    /// A [`Named::Inquiry`] without a sender, packed into the legacy message that carries it. Usable in `const` functions.
     #[must_use]
     pub const fn inquiry(version: ProtocolVersion, number: u64) -> Message {
         Numbered::Inquiry(number).pack(Header::anonymous(version))
     }
 }
 
-/// If this decree and ballot belong to a numbered question: the kind of the question, and the kind of its response.
+/// The kind of a numbered query and the kind of its response. `None` if this decree and ballot belong to an ordinary status query.
 pub(super) fn kinds(query: Position) -> Option<(Kind, Kind)> {
     Numbered::of(query).map(|numbered| match numbered {
         Numbered::Read(_) => (Kind::ReadIndexQuery, Kind::ReadIndexResponse),
@@ -155,7 +155,7 @@ impl InquiryResponse {
 pub struct Doubt {
     /// The random number that the member drew when it started. The loss happened before that start.
     pub run: u64,
-    /// The member's files show that it has had a history in this configuration, so the set is not new.
+    /// The member's files show that it has had log entries in this configuration, so the set is not new.
     pub has_history: bool,
 }
 

@@ -1,9 +1,9 @@
-//! The bytes of parcels: messages between our own members that have a body of their own [V7-31].
+//! The encoding of parcels. A parcel is a message, with its own body, that only this library understands [V7-31].
 //!
-//! A parcel has `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. Its
-//! envelope is a Prepare with the empty ballot, which nobody promises. The first seven kinds also travel as a Prepare,
-//! and go only to members that have asked for them. A legacy replica would answer a Prepare, so all later kinds travel
-//! under a message id that legacy replicas drop.
+//! A parcel has `RSL+`, the number of the sender's promised ballot, the number of its kind, and the fields. It is wrapped in a Prepare with
+//! the empty ballot, which no replica ever promises. The first seven kinds also use the message id of a Prepare, and go only to members
+//! that have asked for them. A legacy replica would answer a Prepare, so all later kinds travel under a message id that legacy replicas
+//! drop.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use super::{DecodeError, EncodeError, Header, Message, MessageId, Prepare};
 use crate::types::{Ballot, CommandPosition, Decree, Instant, MemberId};
 
 const MAGIC: &[u8; 4] = b"RSL+";
-/// The position of the kind's number. The fields follow it.
+/// The offset of the byte that gives the parcel's kind. The fields follow that byte.
 const NUMBER_AT: usize = 8;
-/// The last kind that travels as a Prepare.
+/// Parcels with a kind number up to this value are sent with the message id of a Prepare.
 const LAST_AS_PREPARE: u8 = 7;
 /// The message id of all kinds after `LAST_AS_PREPARE`.
 pub(super) const OWN_ID: u16 = 256;
@@ -40,7 +40,7 @@ pub(super) fn pack(sender: &Header, number: u8, body: &impl Field) -> Message {
     Message::Prepare(Prepare { header, cookie: out.freeze() })
 }
 
-/// The sender's header, the number of the kind, and the fields.
+/// Unpacks the parcel in `carrier`. Returns the sender's header, the number of the parcel's kind, and a reader of its fields.
 pub(super) fn open(carrier: &Prepare) -> Result<(Header, u8, Reader<'_>), DecodeError> {
     let mut from = Reader::new(&carrier.cookie);
     from.skip("magic", MAGIC.len() as u64)?;
@@ -48,7 +48,7 @@ pub(super) fn open(carrier: &Prepare) -> Result<(Header, u8, Reader<'_>), Decode
     Ok((Header { decree: Decree::ZERO, ballot, ..carrier.header }, from.u8("kind")?, from))
 }
 
-/// The envelope, if it holds a parcel that travels under [`OWN_ID`].
+/// The Prepare in `message`, if it carries a parcel that is sent with the message id [`OWN_ID`].
 pub(super) fn with_own_id(message: &Message) -> Option<&Prepare> {
     let Message::Prepare(carrier) = message else { return None };
     (is_in(carrier) && number(carrier)? > LAST_AS_PREPARE).then_some(carrier)
@@ -70,7 +70,7 @@ pub(super) fn decode_with_own_id(bytes: &Bytes) -> Result<Message, DecodeError> 
     let raw = read_header(&mut from)?;
     let cookie = from.take("parcel", u64::from(raw.length) - from.offset() as u64)?;
     let message = Message::Prepare(Prepare { header: raw.header, cookie });
-    // Only a parcel of a later kind may have this id. Any other content could be mistaken for a real Prepare.
+    // Only the parcel kinds above `LAST_AS_PREPARE` may use this message id. Any other content could be mistaken for a real Prepare.
     if message.has_legacy_id() { Err(DecodeError::UnknownId(OWN_ID)) } else { Ok(message) }
 }
 
@@ -82,7 +82,7 @@ impl Message {
     }
 }
 
-/// A body, or a part of one.
+/// A value that can be encoded as the body of a message, or as a field of a body.
 pub(super) trait Field: Sized {
     /// The number of bytes that `put` appends.
     fn size(&self) -> usize;
@@ -90,7 +90,7 @@ pub(super) trait Field: Sized {
     fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// Declares structs that travel as their fields, in order.
+/// Declares structs whose encoding is the sequence of their fields, in the order of declaration.
 macro_rules! bodies {
     ($($(#[$meta:meta])* $vis:vis struct $name:ident {
         $($(#[$doc:meta])* $field_vis:vis $field:ident: $type:ty,)*
@@ -137,8 +137,8 @@ macro_rules! bodies {
 }
 pub(super) use bodies;
 
-/// A body in the middle of a message. A field that was added to it later must travel elsewhere, because earlier
-/// releases expect the rest of the message directly after the old fields.
+/// A struct that is embedded in the middle of a message. Fields that were added to the struct later must be encoded elsewhere, because
+/// earlier releases expect the rest of the message directly after the old fields.
 pub(super) trait Body: Sized {
     fn put_without(&self, left_out: &[&str], out: &mut BytesMut);
     fn read_without(left_out: &[&str], from: &mut Reader<'_>) -> Result<Self, DecodeError>;
@@ -200,7 +200,7 @@ impl Field for () {
     }
 }
 
-/// A length and at least one byte, because no vote can hold an empty request [HARD-312].
+/// Bytes are encoded as a length and the data. The data must not be empty, because no vote can hold an empty request [HARD-312].
 impl Field for Bytes {
     fn size(&self) -> usize {
         size_of::<u64>() + self.len()
@@ -219,7 +219,7 @@ impl Field for Bytes {
     }
 }
 
-/// A count and the items. Memory grows only with the items that are there.
+/// A list is encoded as a count and the items. The decoder allocates memory for the items that it reads, not for the claimed count.
 impl<T: Field> Field for Vec<T> {
     fn size(&self) -> usize {
         size_of::<u64>() + self.iter().map(T::size).sum::<usize>()
@@ -250,8 +250,8 @@ impl<A: Field, B: Field> Field for (A, B) {
     }
 }
 
-/// An `Option` is a byte that says whether the value follows. The body of an earlier release ends before that byte, so
-/// an `Option` belongs at the end of a body, and never in a list.
+/// An `Option` is encoded as a flag byte, followed by the value if there is one. A message from an earlier release ends before the flag,
+/// and reads as `None`. So an `Option` belongs at the end of a body, and never in a list.
 impl<T: Field> Field for Option<T> {
     fn size(&self) -> usize {
         1 + self.as_ref().map_or(0, T::size)

@@ -11,8 +11,8 @@ use super::{DecodeError, checksum};
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node};
 
 bodies! {
-    /// The configuration and the history of a member. It follows each [`Announcement`](super::Announcement), and is
-    /// embedded in other bodies, so no field can be added.
+    /// A member's configuration, and hashes of its history. This struct is sent after each [`Announcement`](super::Announcement). No field
+    /// can be added, because it is also embedded in other message bodies.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Statement {
@@ -22,40 +22,40 @@ bodies! {
         pub configuration: u32,
         /// The members of that configuration.
         pub list: ListHash,
-        /// The last configuration in which its directory has accepted a log entry as a member, or 0.
+        /// The last configuration in which the member has accepted a log entry, or 0.
         pub voted_in: u32,
-        /// Another member in the list has had a history or another list, so this member's empty directory is no sign of
-        /// a new set.
+        /// Another member of the configuration has had log entries, or a different member list. So the set may not be new, even if this
+        /// member's directory is empty.
         pub has_met_history: bool,
-        /// The member's directory was made the starting state of a new set, and has accepted nothing since then.
+        /// A new set was started from the member's directory, and the member has accepted no log entry since then.
         pub is_founder: bool,
-        /// The member is the primary or a secondary of that configuration, so a majority of that configuration has
-        /// answered it.
+        /// The member is the primary or a secondary in `configuration`. This implies that a majority of that configuration has answered the
+        /// member.
         pub has_majority: bool,
-        /// The hash of the member's committed history after some decrees. Empty if the member has stopped because it
-        /// differs from the others [V7-47].
+        /// Hashes of the member's committed history, taken at a few decrees. Empty if the member has stopped because it differs from the
+        /// others [V7-47].
         pub history: HistorySample,
     }
 
-    /// What a member states after its [`Statement`]. It ends the message, so fields can be added.
+    /// Further facts that a member sends after its [`Statement`]. Fields can be added, because this struct comes last in the message.
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Supplement {
         /// How far the member's log reached when its process started [V7-46].
         pub began_with: Reach,
-        /// Until the member has voted: the founders that it knows to have been started, one bit for each in the order
-        /// of the ids [V7-54].
+        /// A bit mask of the founders that this member knows to have been started, in the order of their ids. It is used only until the
+        /// member first votes [V7-54].
         pub met: u64,
     }
 
-    /// How far a log reaches [V7-46].
+    /// The extent of a log: its last committed decree, and the decree and ballot of its newest entry [V7-46].
     #[derive(Copy)]
     pub struct Reach {
         /// The last decree that the log's owner knows to be committed.
         pub committed: Decree,
-        /// The decree of its newest entry.
+        /// The decree of the log's newest entry.
         pub newest: Decree,
-        /// The [rank](Self::rank) of the ballot of that entry.
+        /// The [rank](Self::rank) of the ballot of the newest entry.
         pub ballot: u64,
     }
 
@@ -70,7 +70,7 @@ bodies! {
 }
 
 impl Reach {
-    /// A log that holds everything.
+    /// The highest possible value, which describes a log that holds every entry.
     pub const ALL: Reach = Reach { committed: Decree(u64::MAX), newest: Decree(u64::MAX), ballot: u64::MAX };
 
     /// A number that orders the ballots of a set. The upper half is the ballot's own number, and the lower half is the index of the
@@ -81,9 +81,9 @@ impl Reach {
             | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
     }
 
-    /// Whether this may be the same log that once held the committed decree `held`, while its newest entry had a ballot
-    /// of rank `ballot`. The length alone does not tell, because an uncommitted tail from an earlier primary may reach
-    /// beyond any decree.
+    /// Whether this log is consistent with an earlier report: that it held the committed decree `held`, and that its newest entry had the
+    /// ballot rank `ballot`. Comparing lengths is not enough, because uncommitted entries from an earlier primary can make an outdated log
+    /// arbitrarily long.
     #[must_use]
     pub fn holds(self, held: Decree, ballot: u64) -> bool {
         self.committed >= held || (self.newest >= held && self.ballot >= ballot)
@@ -104,7 +104,7 @@ impl ListHash {
         members.nodes.iter().fold(ListHash::default(), add)
     }
 
-    /// A hash for each member, of its id and of whether it votes, in ascending order.
+    /// One hash for each member, in ascending order. Each hash covers the member's id, and whether the member votes.
     #[must_use]
     pub fn entries(members: &MemberSet) -> Vec<u64> {
         let mut entries: Vec<u64> = members.nodes.iter().map(ListHash::entry).collect();
@@ -151,7 +151,7 @@ pub struct HistorySample {
 }
 
 impl HistorySample {
-    /// The most decrees in a sample.
+    /// The maximum number of decrees in a sample.
     pub const MAX: usize = 14;
 }
 
@@ -192,11 +192,11 @@ impl Field for HistorySample {
     }
 }
 
-/// Why a member does not count the sender of a message.
+/// Why a member refuses the sender of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// A reason of a later release.
+    /// A reason that only a later release knows.
     Unknown = 0,
     /// The sender and the receiver have different set identities.
     OtherSet = 1,

@@ -8,8 +8,8 @@ pub struct MessageTraits {
     /// The message answers another one. Only answers may arrive on a connection that the receiver opened; a legacy replica
     /// drops every other message there, too [WIRE-10] [PROTO-35].
     pub is_answer: bool,
-    /// The message must come from a member of the current configuration. The receiver drops it if the sender is not a
-    /// member, and regards a failed peer that sends it as healthy again [WIRE-29] [WIRE-102].
+    /// The message must come from a member of the current configuration. The receiver drops such a message from a non-member. If the sender
+    /// was marked as failed, the receiver marks it as healthy again [WIRE-29] [WIRE-102].
     pub is_from_member: bool,
     /// The message asks for a promise or a vote, or refuses one. Its ballot must be plausible, because it becomes the highest known ballot
     /// [HARD-306].
@@ -30,14 +30,15 @@ const NONE: MessageTraits = MessageTraits {
 /// An answer that tells what a member has accepted or promised.
 const VOTER_ANSWER: MessageTraits =
     MessageTraits { is_answer: true, is_from_member: true, waits_for_log: true, ..NONE };
-/// A query that reports no state that a crash could lose, and so does not wait for the log.
+/// The traits of a query that is sent without waiting for the log, because it reports nothing that a crash could lose.
 pub(super) const PROMPT_QUERY: MessageTraits =
     MessageTraits { waits_for_log: false, ..MessageId::StatusQuery.traits() };
-/// The answer to an inquiry waits for the log, because on a packet connection it also names what is not durable
-/// yet [V7-29].
+/// The answer to an inquiry is sent only after the log is synced, because on a packet connection it also reports votes and promises that
+/// were not yet durable [V7-29].
 pub(super) const INQUIRY_RESPONSE: MessageTraits =
     MessageTraits { waits_for_log: true, ..MessageId::StatusResponse.traits() };
-/// A parcel that leaves at once, on the sender's own connection.
+/// The default traits of the messages that only this library knows (parcels). They are sent at once, on a connection that the sender
+/// opened.
 pub(super) const PARCEL: MessageTraits = MessageTraits { is_from_member: true, ..NONE };
 
 impl MessageId {
@@ -70,7 +71,7 @@ impl MessageId {
 }
 
 impl Message {
-    /// The traits of the envelope. [`Kind::traits`](super::Kind::traits) gives those of the message inside.
+    /// The traits of the outer legacy message. [`Kind::traits`](super::Kind::traits) gives the traits of the message that it carries.
     #[must_use]
     pub const fn traits(&self) -> MessageTraits {
         self.id().traits()

@@ -36,9 +36,11 @@ struct Parsed {
 /// cannot read such a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
-    /// The last vote that is proposed alone. All votes after it in this configuration are linked [V7-4].
+    /// This vote turns pipelining on, and is the last to be proposed with no other vote in flight. All later votes in this configuration
+    /// are linked [V7-4].
     Activation,
-    /// The checksum of the previous vote [V7-12]. The payload of the header is the last decree that had passed when the vote was proposed.
+    /// The checksum of the previous vote [V7-12]. In such a vote, the header's payload holds the last decree that was chosen when the vote
+    /// was proposed.
     After(u64),
 }
 
@@ -46,11 +48,11 @@ impl Link {
     /// The link of a vote that follows `vote`.
     #[must_use]
     pub fn to(vote: &Vote) -> Link {
-        // 0 stands for an activation.
+        // The link must not be 0, which is the encoding of `Link::Activation`.
         Link::After(vote.header().checksum.max(1))
     }
 
-    /// The link as it is encoded. 0 stands for an activation.
+    /// The link as it is encoded. 0 stands for [`Link::Activation`].
     #[must_use]
     pub const fn number(self) -> u64 {
         match self {
@@ -127,7 +129,7 @@ impl Vote {
         let parts = Parts {
             cookie: &cookie,
             reconfiguration: self.0.reconfiguration.as_ref(),
-            // This replica has accepted the value once, so it must be able to accept it again.
+            // The cookie's length is not limited here: this replica has already accepted the value, so it must be able to accept it again.
             limit: CookieLimit::OwnLog,
             relinquish: false,
             link: self.0.link,
@@ -210,19 +212,19 @@ impl Vote {
         &self.0.header
     }
 
-    /// The version that it is encoded in. A vote with a [`Link`] has the fields of version 6.
+    /// The protocol version in which the vote is encoded. A vote with a [`Link`] has the fields of version 6.
     #[must_use]
     pub fn version(&self) -> ProtocolVersion {
         self.0.header.version
     }
 
-    /// The decree that it proposes a value for.
+    /// The decree for which the vote proposes a value.
     #[must_use]
     pub fn decree(&self) -> Decree {
         self.0.header.decree
     }
 
-    /// The ballot that it is proposed under.
+    /// The ballot under which the vote is proposed.
     #[must_use]
     pub fn ballot(&self) -> Ballot {
         self.0.header.ballot
@@ -270,8 +272,8 @@ impl Vote {
         self.0.link == Some(Link::to(before))
     }
 
-    /// Whether this linked vote may follow `last` in a log. `last` is either the vote that the link names, or a vote
-    /// with the same value under another ballot that the log's owner had already passed [V7-21].
+    /// Whether this linked vote may follow `last` in a log. `last` need not be the vote that the link names. It may have the same value
+    /// under another ballot, if the replica had already committed it [V7-21].
     pub fn may_follow(&self, last: &Vote) -> bool {
         self.is_linked_to(last) || last.ballot() <= self.ballot() || self.chosen_before() == last.decree()
     }
@@ -310,7 +312,8 @@ impl Vote {
         self.request_slices_after(0, 0)
     }
 
-    /// The requests after the first `count`, which must have `len` bytes together. Skipping them takes constant time.
+    /// The requests that follow the first `count` requests. `len` must be the total size of the skipped requests, which lets the skip take
+    /// constant time.
     pub fn request_slices_after(&self, count: usize, len: usize) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.0.encoded[self.0.requests_at + 4 * count + len..];
         std::iter::from_fn(move || {
@@ -353,7 +356,7 @@ impl Vote {
         }
     }
 
-    /// Whether both votes propose the same value after the same vote, as a vote and its re-proposal do [V7-17].
+    /// Whether both votes have the same value and the same predecessor, as a vote and its re-proposal do [V7-17].
     pub fn same_proposal(&self, other: &Vote) -> bool {
         self.link() == other.link() && self.same_value(other)
     }

@@ -1,7 +1,7 @@
-//! The members that an operator wants, called a *wish*, and what keeps a set from having them [V7-56].
+//! The member list that an operator has requested (a *wish*), and the obstacles that can delay the change to that list [V7-56].
 //!
-//! A configuration on the way to the wanted members lists them at the end of its cookie. So the wish is committed,
-//! copied and replaced together with the members, and needs no record of its own.
+//! Each intermediate configuration stores the requested list at the end of its cookie. So the wish is committed, copied and replaced
+//! together with the members, and needs no record of its own.
 
 use std::fmt;
 
@@ -16,15 +16,15 @@ const MAGIC: &[u8; 8] = b"RSLWISH1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 
 impl MemberSet {
-    /// These members as the configuration `number`, with `wanted` recorded in the cookie. `None` if the cookie has no
+    /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie. `None` if the cookie has no
     /// room for that list.
     #[must_use]
     pub fn with_wish(&self, number: u32, wanted: &[Node]) -> Option<MemberSet> {
         self.with_wish_from(number, wanted, self)
     }
 
-    /// Like [`with_wish`](Self::with_wish), and notes which of these members the set did not have `before` the operator asked for the
-    /// change.
+    /// Like [`with_wish`](Self::with_wish), but also records which of the current members are not in `before`, the member set from before
+    /// the operator's request.
     #[must_use]
     pub fn with_wish_from(&self, number: u32, wanted: &[Node], before: &MemberSet) -> Option<MemberSet> {
         let added: Vec<u8> = self.nodes.iter().map(|node| u8::from(!before.contains(node.id))).collect();
@@ -35,7 +35,7 @@ impl MemberSet {
             .then(|| MemberSet { nodes: self.nodes.clone(), cookie: cookie.into() })
     }
 
-    /// These members with only the application's part of the cookie. `None` if the cookie holds no list of wanted members.
+    /// A copy of this member set whose cookie no longer holds the list of requested members. `None` if the cookie holds no such list.
     #[must_use]
     pub fn without_wish(&self) -> Option<MemberSet> {
         let (cookie, ..) = self.split_cookie()?;
@@ -49,15 +49,15 @@ impl MemberSet {
         MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
     }
 
-    /// The wanted members, if this set is the configuration `number`. The list is void if a tool has copied the cookie into another
-    /// configuration.
+    /// The members that an operator wants, as recorded in the cookie. `None` unless the list was recorded for configuration `number`, so a
+    /// list is ignored if a tool has copied the cookie into another configuration.
     #[must_use]
     pub fn wish(&self, number: u32) -> Option<MemberSet> {
         self.read_wish(number).map(|(wanted, _)| wanted)
     }
 
-    /// These members without those that were added on the way to the [wanted members](Self::wish). Release 1.1.0 does not record the added
-    /// members, so all members stay if that release wrote the cookie.
+    /// The current members, except those that the unfinished change to the [wanted members](Self::wish) has added. If release 1.1.0 wrote
+    /// the cookie, all members are returned, because that release does not record the additions.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, added) = self.read_wish(number)?;
@@ -65,7 +65,7 @@ impl MemberSet {
         Some(MemberSet { nodes: earlier.map(|(_, node)| node.clone()).collect(), cookie: wanted.cookie })
     }
 
-    /// The wanted members, and the bytes after them.
+    /// Decodes the requested members from the cookie. Also returns the bytes that follow that list, which flag the added members.
     fn read_wish(&self, number: u32) -> Option<(MemberSet, Bytes)> {
         let (cookie, wish, _) =
             self.split_cookie().filter(|(_, wish, sum)| *sum == self.seal(number, wish))?;
@@ -81,8 +81,8 @@ impl MemberSet {
         Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
     }
 
-    /// A checksum that ties a list of wanted members to its configuration. It covers only the ids of the present members, because version 3
-    /// does not carry every port.
+    /// A checksum that ties a list of wanted members to its configuration. Of the current members it covers only the ids, because protocol
+    /// version 3 does not carry every port.
     fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
         let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
         checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())
@@ -125,11 +125,11 @@ impl Field for MemberId {
     }
 }
 
-/// Why a set does not have the wanted members.
+/// Why a requested change of the members has not been completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// The next step is under way.
+    /// The next step of the change is under way.
     Changing,
     /// No primary has answered.
     NoPrimary,
@@ -137,11 +137,11 @@ pub enum Obstacle {
     Checkpoint,
     /// These members are still catching up with the log.
     CatchUp(Vec<MemberId>),
-    /// Without these members, which do not follow the primary, the new voters are no majority.
+    /// These members do not follow the primary, and the remaining new voters do not form a majority.
     NoMajority(Vec<MemberId>),
     /// These members run a release that does not support non-voting members.
     EarlierRelease(Vec<MemberId>),
-    /// This primary runs a release that cannot record the members that an operator wants.
+    /// This member is the primary, and its release is too old to record a requested change of the members.
     EarlierPrimary(MemberId),
     /// A later list of wanted members, or a forced change, has replaced this list.
     Replaced,
@@ -181,7 +181,8 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// A number and a list of members. A number that only a later release knows reads as [`Obstacle::Changing`].
+/// An obstacle is encoded as the number of its variant and a list of members. An unknown number, from a later release, is decoded as
+/// [`Obstacle::Changing`].
 impl Field for Obstacle {
     fn size(&self) -> usize {
         self.parts().size()

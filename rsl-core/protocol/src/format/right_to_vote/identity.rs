@@ -1,5 +1,5 @@
-//! The identity file: what a data directory knows about itself, its history and the directories of the other members. Legacy
-//! directories do not have it.
+//! The identity file. It identifies a data directory and its history, and stores what the member knows about the other members'
+//! directories. Legacy directories do not have this file.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -18,12 +18,12 @@ const IDENTITY: u16 = 1;
 const RECORD: u16 = 2;
 const PAST: u16 = 3;
 const AFTER_PAST: u16 = 4;
-/// The size of the first layout, and the place of its directory id.
+/// The size of the file in layout 1. The next constant locates the directory id in the file.
 const SIZE: usize = 215;
 const DIRECTORY: std::ops::Range<usize> = 10..26;
 /// The largest size of the file. Earlier releases treat a longer file as damaged.
 pub(super) const MAX_SIZE: usize = 4096;
-/// The most forks and members in a record.
+/// The maximum numbers of forks and of members that the identity file stores.
 const MAX_FORKS: usize = 16;
 pub(super) const MAX_MEMBERS: usize = 32;
 
@@ -66,7 +66,7 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// This identity with another claim about the set.
+    /// A copy with new values for `claim` and `settled_at`.
     #[must_use]
     pub const fn claiming(self, claim: SetClaim, settled_at: u64) -> Identity {
         Identity { claim, settled_at, ..self }
@@ -106,7 +106,7 @@ impl Identity {
         out
     }
 
-    /// Decodes this part of the file. The checksum is the last field in every layout.
+    /// Decodes the `Identity` part of an identity file. The checksum is the last field in every layout.
     ///
     /// # Errors
     /// If the file is damaged, or holds only a [`Lineage`].
@@ -127,28 +127,28 @@ impl Identity {
     }
 }
 
-/// What a directory remembers of the directory of another member [V7-46].
+/// What this member has stored about the directory of another member [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberRecord {
     /// The member that this record describes.
     pub member: MemberId,
-    /// The highest generation that the member has announced.
+    /// The highest [generation](DirectoryRecord::generation) that the member has announced for its directory.
     pub generation: u64,
-    /// A chosen decree that the member's log has held in that generation.
+    /// A chosen decree that the member's log has held while its directory had the generation above.
     pub held: Decree,
-    /// The random number of the member's process that has reported `held`. That process may have started with a shorter log, which is no
-    /// contradiction.
+    /// The random id of the member's process that reported `held`. It is no sign of data loss if that same process started with a shorter
+    /// log.
     pub incarnation: u64,
 }
 
 /// What the members of a set compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// The requests that they have executed.
+    /// The requests that the members have executed.
     Requests = 0,
-    /// What their applications have answered.
+    /// The answers of the members' applications.
     Answers = 1,
-    /// The states of their applications.
+    /// The states of the members' applications.
     State = 2,
 }
 
@@ -173,38 +173,38 @@ impl Subject {
     }
 }
 
-/// The whole identity file.
+/// The contents of the whole identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DirectoryRecord {
     /// Whom the directory belongs to.
     pub identity: Identity,
-    /// Where the directory's history has forked from earlier histories, the oldest fork first.
+    /// The points at which the directory's history forked from earlier histories, oldest first.
     pub forks: Vec<Fork>,
     /// A counter that rises whenever the member regains its right to vote, so that an older copy of the directory has a
     /// lower generation [V7-46].
     pub generation: u64,
     /// What this directory remembers of the other members.
     pub members: Vec<MemberRecord>,
-    /// The range of decrees within which the replica has come to differ from a majority [V7-47].
+    /// If the replica has diverged from a majority: the first and the last decree of the range in which that happened [V7-47].
     pub differs: Option<(Decree, Decree)>,
     /// What differs: the requests, the answers or the state.
     pub differs_in: Subject,
     /// The configuration has non-voting members.
     pub has_non_voting: bool,
-    /// What the directory has participated in.
+    /// The member's record of its participation in the set.
     pub past: Past,
-    /// The ballot number of each member's newest entry when that member reported its decree. Members that have not reported a ballot are
-    /// absent [V7-46].
+    /// For each member: the ballot number of its newest log entry at the time when it reported `MemberRecord::held`. Members that have not
+    /// reported a ballot are absent [V7-46].
     pub ballots: BTreeMap<MemberId, u32>,
-    /// Until the directory has voted: the [hash](crate::wire::ListHash::sum) of its list of members, and the founders in that list that it
-    /// [knows to have been started](crate::wire::Supplement::met) [V7-54].
+    /// The [hash](crate::wire::ListHash::sum) of the member list, and a bit mask of the founders in that list that are [known to have been
+    /// started](crate::wire::Supplement::met). Used only until this member first votes [V7-54].
     pub met: (u64, u64),
-    /// Whether the identity is provisional: the set has had legacy members, so a legacy program may run on this
-    /// directory again, and would not keep this file up to date [V7-48].
+    /// Whether the set's identity is provisional. It is if the set has had legacy members: the legacy library may then run on this
+    /// directory again, without updating this file [V7-48].
     pub is_provisional: bool,
-    /// If the identity is provisional: the fingerprint of the checkpoint for which `members` and the hashes of the
-    /// history are true, or 0 without a checkpoint.
+    /// The fingerprint of the checkpoint for which `members` and the history hashes are valid, or 0 if there is no checkpoint. Used only if
+    /// `is_provisional` is set.
     pub checkpoint: u64,
 }
 
@@ -276,7 +276,7 @@ impl DirectoryRecord {
         out
     }
 
-    /// The fields that layout 4 adds. Empty if they are all zero.
+    /// Encodes the fields that layout 4 of the file adds. The result is empty if all these fields are zero.
     fn fields_after_past(&self, members: &[MemberRecord]) -> BytesMut {
         let mut out = BytesMut::new();
         for known in members {
@@ -334,7 +334,7 @@ impl DirectoryRecord {
         record.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
         record.is_provisional = match reader.u8("provisional") {
             Ok(flag) => flag != 0,
-            // An earlier release has written the file, and has noted only which members ran the legacy library when they were last heard.
+            // A file from an earlier release lacks this flag. Derive it from whether any member was last seen running the legacy library.
             Err(_) => record.past.has_legacy_member(),
         };
         record.checkpoint = reader.u64("checkpoint").unwrap_or(0);
@@ -342,27 +342,28 @@ impl DirectoryRecord {
     }
 }
 
-/// A history and its ancestors. A tool writes it in place of the identity file. It has no directory id, so that any
-/// member may start on a copy of the directory. Earlier releases treat such a file as damaged, and replace it.
+/// The identity of a set, and of the earlier sets from which its history has forked. A tool writes this in place of the identity file. The
+/// file has no directory id, so that any member may start on a copy of the directory. Earlier releases treat such a file as damaged, and
+/// replace it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lineage {
     /// The identity of the history.
     pub set: SetId,
-    /// Where the history has forked from earlier histories, the oldest fork first.
+    /// The points at which this history forked from earlier histories, oldest first.
     pub forks: Vec<Fork>,
 }
 
 impl Lineage {
-    /// The history `set`, which continues this one after `decree`.
+    /// The lineage of a new set with the identity `set`, whose history forks from this history after `decree`.
     #[must_use]
     pub fn fork(mut self, set: SetId, decree: Decree) -> Lineage {
         self.forks.push(Fork { parent: self.set, decree });
-        // If the directory has lost the end of its log, the new history shares less with the older ancestors too.
+        // If the end of the log was lost, `decree` may lie before earlier fork points. Lower those fork points to `decree`.
         self.forks.iter_mut().for_each(|fork| fork.decree = fork.decree.min(decree));
         Lineage { set, ..self }
     }
 
-    /// The record of a directory that a tool has made for this history.
+    /// The contents of the identity file for a directory that a tool has created with this lineage.
     #[must_use]
     pub fn record(&self, identity: Identity) -> DirectoryRecord {
         DirectoryRecord {
@@ -386,7 +387,7 @@ impl Lineage {
         seal(fields)
     }
 
-    /// The history in an identity file of any kind. `None` if it has no identity yet.
+    /// Decodes the lineage from an identity file of any layout. `None` if the set has no identity yet.
     ///
     /// # Errors
     /// If the file is damaged.
@@ -397,7 +398,7 @@ impl Lineage {
     }
 }
 
-/// Takes the place of the directory id while a [`Lineage`] passes through the code for records.
+/// A placeholder for the directory id, which a [`Lineage`] lacks. It lets a lineage use the encoder and decoder of `DirectoryRecord`.
 const STAND_IN: [u8; 16] = [1; 16];
 
 fn put_member(member: MemberId, out: &mut BytesMut) {

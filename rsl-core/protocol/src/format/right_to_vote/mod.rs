@@ -1,4 +1,4 @@
-//! The files in which a directory remembers its right to vote. `engine/right_to_vote/mod.rs` has the whole rule.
+//! The files that record whether a member may vote. `engine/right_to_vote/mod.rs` has the whole rule.
 
 mod identity;
 mod past;
@@ -13,7 +13,7 @@ pub use self::progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use self::promise::{Promise, PromiseError};
 
 impl DirectoryRecord {
-    /// What is wrong with this record, if anything. No release writes such a record [V7-25].
+    /// Describes the first invariant that this record breaks, if any. No release writes a record that breaks an invariant [V7-25].
     #[must_use]
     pub fn broken_invariant(&self) -> Option<&'static str> {
         let members: BTreeSet<_> = self.members.iter().map(|known| known.member).collect();

@@ -1,4 +1,4 @@
-//! The part of the identity file that says what a directory has taken part in [V7-54].
+//! The part of the identity file that records the member's participation in its set [V7-54].
 
 use bytes::{BufMut, BytesMut};
 
@@ -8,51 +8,52 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
 use crate::wire::codec::Reader;
 use crate::wire::{DecodeError, ListHash};
 
-/// What a directory has participated in. Its logs cannot tell that, because they may be lost or replaced.
+/// A member's record of its participation in the set. It is kept apart from the logs, because they may be lost or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Past {
-    /// The last configuration in which the directory has accepted a log entry as a member, or 0.
+    /// The last configuration in which this member has accepted a log entry, or 0.
     pub voted_in: u32,
-    /// The [entries](crate::wire::ListHash::entries) of the members of that configuration, in ascending order. Empty if unknown.
+    /// One [hash](crate::wire::ListHash::entries) for each member of the configuration above, in ascending order. Empty if the members are
+    /// unknown.
     pub list: Vec<u64>,
-    /// The decree and the ballot number of the directory's newest entry when it became the beginning of a new
-    /// set [V7-54].
+    /// If a new set was started from this directory: the decree and the ballot number of the newest log entry at that time [V7-54].
     pub founded_at: Option<(Decree, u32)>,
-    /// A member in the directory's list is known to have had a history, so a majority of empty directories does not mean that the set is
-    /// new.
+    /// Some member of the configuration is known to have had log entries. So the set is not new, even if a majority of the members have
+    /// empty directories.
     pub has_met_history: bool,
-    /// This file was found damaged, and the directory has not had the identity of a set since.
+    /// The identity file was found damaged, and the member has not obtained a set identity since then.
     pub has_lost_identity: bool,
-    /// The logs and checkpoints were found deleted, and the directory has not had the right to vote since. So it may
-    /// join another set [V7-55].
+    /// The logs and checkpoints were found deleted, and the member has not regained its right to vote since then. Such a member may join
+    /// another set [V7-55].
     pub is_cleaned: bool,
-    /// The set has used pipelining or was made by a tool. So the directory resumes pipelining if a set is founded from
-    /// it with pipelining on [V7-11].
+    /// Whether pipelining resumes when a set is founded from this directory with the setting on. True if the set has used pipelining, or
+    /// was made by a tool [V7-11].
     pub resumes_pipelining: bool,
-    /// The number of the highest ballot that this library has logged in the directory. `None` with pipelining, because
-    /// no legacy program can run there then [V7-48].
+    /// The number of the highest ballot that this library has logged in the directory. `None` if pipelining is in use, because the legacy
+    /// library cannot run on such a directory [V7-48].
     pub highest_ballot: Option<u32>,
-    /// What the other members have announced when they were last heard. See [`features_of`](Self::features_of) [V7-56].
+    /// The feature bits that each other member announced last. [`features_of`](Self::features_of) looks a member up [V7-56].
     pub releases: Vec<u32>,
-    /// The hash of the committed history after some decrees, in ascending order. The hash begins at the first of these decrees [V7-47].
+    /// Pairs of a decree and the hash of the committed history up to that decree, in ascending order. Hashing starts at the first listed
+    /// decree [V7-47].
     pub history: Vec<(Decree, u64)>,
 }
 
 impl Past {
-    /// Whether the directory was made the starting state of a new set, and has accepted nothing since then.
+    /// Whether a new set was started from this directory, and the member has accepted no log entry since then.
     #[must_use]
     pub fn is_founder(&self, newest: Position) -> bool {
         self.founded_at == Some((newest.decree, newest.ballot.id))
     }
 
-    /// The directory becomes the beginning of a new set, with this newest entry.
+    /// Records that a new set starts from this directory, whose newest log entry is `newest`.
     pub const fn found(&mut self, newest: Position) {
         self.founded_at = Some((newest.decree, newest.ballot.id));
     }
 
-    /// Records the newest entry of a directory that may vote. `works`: the replica participates in elections, so its
-    /// list of members counts. Returns whether anything has changed and has to be stored.
+    /// Updates this record from the newest log entry of a member that may vote. The member list is recorded only if `works` is true, which
+    /// means that the replica participates in elections. Returns whether the record has changed and must be stored.
     pub fn note_vote(&mut self, newest: Position, configuration: &Configuration, works: bool) -> bool {
         let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);
         let is_first_vote = has_voted && self.voted_in != configuration.number;
@@ -60,8 +61,7 @@ impl Past {
             self.voted_in = configuration.number;
             self.list.clear();
         }
-        // The list of the first configuration is recorded before the first vote, because the directory may already give
-        // promises.
+        // The members of configuration 1 are recorded even before the first vote, because this member may give promises before it votes.
         let has_new_list = works && self.list.is_empty() && (has_voted || configuration.number == 1);
         if has_new_list {
             self.list = ListHash::entries(&configuration.members);
@@ -69,22 +69,22 @@ impl Past {
         is_first_vote || has_new_list
     }
 
-    /// An entry of `releases`: three bytes of the checksum of the id, and the lowest byte of the features.
+    /// Builds an entry of `releases`: three bytes of the checksum of the member id, and the lowest byte of `features`.
     #[must_use]
     pub fn release(member: MemberId, features: u64) -> u32 {
         let [a, b, c, ..] = crate::wire::checksum(member.as_bytes()).to_le_bytes();
         u32::from_le_bytes([features.to_le_bytes()[0], a, b, c])
     }
 
-    /// The first eight feature bits of a member, if it was ever heard.
+    /// The lowest eight feature bits that `member` has announced. `None` if nothing was ever received from that member.
     #[must_use]
     pub fn features_of(&self, member: MemberId) -> Option<u64> {
         let name = Past::release(member, 0);
         self.releases.iter().find(|entry| *entry & !0xFF == name).map(|entry| u64::from(entry & 0xFF))
     }
 
-    /// Whether some member sent no announcement when it was last heard, and so runs the legacy library. Always false with pipelining, which
-    /// a legacy member cannot follow.
+    /// Whether some member runs the legacy library, that is, it sent no `Announcement` at the last contact. Always false with pipelining,
+    /// which legacy members do not support.
     #[must_use]
     pub fn has_legacy_member(&self) -> bool {
         self.highest_ballot.is_some() && self.releases.iter().any(|entry| entry.to_le_bytes()[0] == 0)

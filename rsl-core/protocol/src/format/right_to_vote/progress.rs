@@ -1,4 +1,4 @@
-//! The progress file: how far the log of a directory has once reached. Legacy directories do not have it.
+//! The progress file, which records a decree that the directory's log is known to have reached. Legacy directories do not have this file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -8,7 +8,7 @@ use crate::wire::codec::{Reader, put_ballot};
 
 /// The name of the file. Legacy replicas do not know it.
 pub const PROGRESS_FILE: &str = "progress.dat";
-/// The empty file with which an operator lets a directory vote although it may have lost data.
+/// The empty file with which an operator lets a member vote although it may have lost data.
 pub const VOUCH_FILE: &str = "vouched";
 
 const MAGIC: &[u8] = b"RSLPROG1";
@@ -21,7 +21,7 @@ pub struct Progress {
     pub configuration: u32,
     /// A chosen decree that the log has held. The newest vote of a complete log is never below this decree.
     pub chosen: Decree,
-    /// The name of the newest log file with a record, if that is known.
+    /// The decree in the name of the newest non-empty log file, if known.
     pub log: Option<Decree>,
     /// The newest vote of a damaged log, if all damage lay before that vote. Once the log holds that vote again, it
     /// lacks no vote.
@@ -35,7 +35,7 @@ impl Progress {
     pub const DAMAGED: Progress =
         Progress { configuration: 0, chosen: Decree::ZERO, log: None, newest: None, is_damaged: true };
 
-    /// This progress without `newest`, for a directory that has lost more than its damaged log showed.
+    /// A copy with `newest` cleared. It is used when the directory has lost more data than the damage in its log showed.
     #[must_use]
     pub const fn without_newest(self) -> Progress {
         Progress { newest: None, ..self }

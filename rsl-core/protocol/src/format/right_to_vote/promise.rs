@@ -1,4 +1,5 @@
-//! The promise file, which holds a promised ballot and a mark of lost data outside the log. Legacy directories do not have it.
+//! The promise file. It stores a promised ballot outside the log, and records whether data was lost. Legacy directories do not have this
+//! file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -16,7 +17,7 @@ pub struct Promise {
     pub relearn: Option<Position>,
 }
 
-/// Why a promise file is invalid. A promise is lost then, so the replica must not start.
+/// Why a promise file is invalid. An invalid file means that a promise is lost, so the replica must not start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PromiseError {
@@ -31,15 +32,15 @@ pub enum PromiseError {
 const MAGIC: &[u8] = b"RSLPROM1";
 
 impl Promise {
-    /// The value of `relearn` while the directory may have lost anything. Every version that knows this file then refuses to
-    /// vote after a restart. `configuration` is the one in which the loss was found, or 0.
+    /// The special value of `relearn` which says that any data of the directory may be lost. With this value, every release that reads this
+    /// file refuses to vote after a restart. `configuration` is the configuration in which the loss was found, or 0.
     #[must_use]
     pub const fn all_lost(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
     }
 
-    /// Like [`all_lost`](Self::all_lost), but the loss happened before `configuration` began, so the directory may vote
-    /// from that configuration on.
+    /// Like [`all_lost`](Self::all_lost), but the loss happened before `configuration` began, so the member may vote from that
+    /// configuration on.
     pub fn lost_before(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
     }
@@ -49,17 +50,17 @@ impl Promise {
         Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }
 
-    /// The configuration in the mark, if `relearn` says that the directory may have lost anything.
+    /// The configuration number in `relearn`, if [`all_lost`](Self::all_lost) made that value.
     #[must_use]
     pub fn lost_in(relearn: Position) -> Option<u32> {
         (relearn.decree == Decree(u64::MAX)).then_some(relearn.ballot.id)
     }
 
-    /// Combines two promises: the higher one of each field.
+    /// Combines two promises by taking the higher value of each field.
     #[must_use]
     pub fn merge(self, other: Promise) -> Promise {
-        // A later linked vote may have a lower decree, so the result has the highest decree and the highest ballot. The
-        // mark of a total loss names no vote, and overrides any position.
+        // With pipelining, a later vote may have a lower decree, so take the highest decree and the highest ballot separately. An
+        // `all_lost` value is not the position of a vote, and overrides any position.
         let both = |a: Position, b: Position| match (Promise::lost_in(a), Promise::lost_in(b)) {
             (Some(_), None) => a,
             (None, Some(_)) => b,
