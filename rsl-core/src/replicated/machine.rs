@@ -16,7 +16,7 @@ use super::turnstile::Turnstile;
 use super::watchers::Watchers;
 use super::{Progress, Replicable, WriteError};
 use crate::node::replicated::{
-    Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Objects, Term,
+    Alarm, Callers, Core, CoreHost, Create, Done, Failure, NUMBERED_SLOTS, Objects, Term,
 };
 use crate::node::{self, Notification, Proof, ServiceState};
 use crate::replica::{Cookie, Refused, Replica, ReplicaHost, SaveAnswer, Snapshot, StoredPosition};
@@ -202,7 +202,7 @@ impl<A: Replicable> Machine<A> {
     }
 }
 
-impl<A: Replicable> Host for Machine<A> {
+impl<A: Replicable> CoreHost for Machine<A> {
     fn now(&self) -> Instant {
         Instant(0) + self.created.elapsed()
     }

@@ -9,7 +9,7 @@ use super::state::Typed;
 use super::{ReadError, Replicable, Replicated, Snapshot};
 use crate::node::ServiceState;
 use crate::node::replicated::{
-    Alarm, Answer as _, Callers, Clients, Core, Create, Done, Host, Notebook, Time, read_head,
+    Alarm, Answer as _, Callers, Clients, Core, CoreHost, Create, Done, Notebook, Time, read_head,
 };
 use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
@@ -79,7 +79,7 @@ pub(crate) struct Standalone<A: Replicable> {
 #[derive(Default)]
 struct StandaloneHost(Mutex<Option<Time>>);
 
-impl Host for StandaloneHost {
+impl CoreHost for StandaloneHost {
     /// The clock stands still, so the core never syncs by itself.
     fn now(&self) -> Instant {
         Instant(0)

@@ -74,7 +74,7 @@ impl Answer for Vec<u8> {
 }
 
 /// The interface of a `Core` to the member that runs it. The application's state may be locked during these calls.
-pub trait Host {
+pub trait CoreHost {
     /// A monotonic clock. The core reads it after a sync, so that a slow sync does not make the next sync due at once.
     fn now(&self) -> Instant;
     /// The identity of the set, if it has one.

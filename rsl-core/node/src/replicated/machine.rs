@@ -19,7 +19,7 @@ use super::request::{Head, Kind};
 use super::rules::TooOld;
 use super::streams::Saver;
 use super::submit::Leadership;
-use super::{Alarm, Application, Callers, Clients, Done, Host, Objects, Recent, Snapshot, State, Traits};
+use super::{Alarm, Application, Callers, Clients, CoreHost, Done, Objects, Recent, Snapshot, State, Traits};
 use crate::execution::Proof;
 use crate::shared::{Agreement, DigestRecord, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST, ServiceState};
 
@@ -158,7 +158,7 @@ impl<A: Application> Core<A> {
     pub fn execute(
         &self,
         vote: &Vote,
-        host: &impl Host,
+        host: &impl CoreHost,
         callers: &mut impl Callers<A::Answer>,
     ) -> Result<(), Ended> {
         if let Some(due) = self.apply_decree(vote, host, callers)? {
@@ -174,7 +174,7 @@ impl<A: Application> Core<A> {
     pub fn apply_decree(
         &self,
         vote: &Vote,
-        host: &impl Host,
+        host: &impl CoreHost,
         callers: &mut impl Callers<A::Answer>,
     ) -> Result<Option<DueDigest>, Ended> {
         let (service, decree) = (host.service(), vote.decree());
@@ -237,7 +237,7 @@ impl<A: Application> Core<A> {
 
     /// Records in the store that the state still matches a digest in the log, so that the member can check the state when it restarts. An
     /// application may change its state in any batch, even in the batch that records the digest, so the digest is taken again [V7-58].
-    fn keep_covering_digest(&self, host: &impl Host, service: &ServiceState) -> io::Result<()> {
+    fn keep_covering_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
             applied
@@ -259,7 +259,7 @@ impl<A: Application> Core<A> {
         &self,
         state: &mut State<A>,
         vote: &Vote,
-        (host, service): (&impl Host, &ServiceState),
+        (host, service): (&impl CoreHost, &ServiceState),
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
         let (decree, mut unfinished) = (vote.decree(), None);
@@ -346,7 +346,7 @@ impl<A: Application> Core<A> {
     }
 
     /// Takes a digest of the state. Execution waits meanwhile, but reads do not [V7-49].
-    pub fn take_digest(&self, due: DueDigest, host: &impl Host) {
+    pub fn take_digest(&self, due: DueDigest, host: &impl CoreHost) {
         let service = host.service();
         // A panic is caught, because otherwise the library's own request would crash every member.
         let digest = caught(|| self.state.read().application.digest());
@@ -370,7 +370,7 @@ impl<A: Application> Core<A> {
         }
     }
 
-    fn set_alarm(&self, state: &mut State<A>, host: &impl Host) -> io::Result<()> {
+    fn set_alarm(&self, state: &mut State<A>, host: &impl CoreHost) -> io::Result<()> {
         if self.keeps_time() {
             host.set_alarm(Alarm { at: state.application.alarm()?, reached: state.time });
         }
@@ -382,12 +382,22 @@ impl<A: Application> Core<A> {
     ///
     /// # Errors
     /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
-    pub fn load(&self, saved: Option<(&mut dyn Read, Decree)>, run: u64, host: &impl Host) -> io::Result<()> {
+    pub fn load(
+        &self,
+        saved: Option<(&mut dyn Read, Decree)>,
+        run: u64,
+        host: &impl CoreHost,
+    ) -> io::Result<()> {
         self.try_load(saved, run, host)
             .inspect_err(|error| *host.service().load_error.lock() = Some(error.to_string()))
     }
 
-    fn try_load(&self, saved: Option<(&mut dyn Read, Decree)>, run: u64, host: &impl Host) -> io::Result<()> {
+    fn try_load(
+        &self,
+        saved: Option<(&mut dyn Read, Decree)>,
+        run: u64,
+        host: &impl CoreHost,
+    ) -> io::Result<()> {
         let (from, decree) = saved.unzip();
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
         let (service, version) = (host.service(), self.traits.version);
@@ -522,7 +532,7 @@ impl<A: Application> Core<A> {
     }
 
     /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
-    pub fn stored_position(&self, host: &impl Host) -> io::Result<Option<StoredPosition>> {
+    pub fn stored_position(&self, host: &impl CoreHost) -> io::Result<Option<StoredPosition>> {
         if self.is_on_disk() { self.state.write().stored_position(host) } else { Ok(None) }
     }
 

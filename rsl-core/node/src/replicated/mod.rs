@@ -40,7 +40,7 @@ mod submit;
 
 pub use crate::shared::{Basis, DigestRecord, Traits};
 pub use alarm::Alarm;
-pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
+pub use application::{Answer, Application, Callers, CoreHost, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
 pub use fingerprint::Fingerprint;
@@ -55,6 +55,6 @@ pub use rsl_core_protocol::types::CommandPosition as Position;
 pub use rules::saved_by;
 pub use rules::{Rules, load_head};
 pub use state::State;
-#[doc(hidden)] // The name in release 1.1.0.
-pub use submit::Submission as Admission;
 pub use submit::{Failure, NUMBERED_SLOTS, Next, Retries, Submission, Term, TooEarly};
+#[doc(hidden)] // The names in release 1.1.0.
+pub use {application::CoreHost as Host, submit::Submission as Admission};

@@ -14,7 +14,8 @@ use super::request::Head;
 use super::rules::{TooOld, load_head_as};
 use super::streams::Watched;
 use super::{
-    Application, Batch, Clients, Done, Fingerprint, Host, Notebook, Notes, Position, Rules, Time, read_head,
+    Application, Batch, Clients, CoreHost, Done, Fingerprint, Notebook, Notes, Position, Rules, Time,
+    read_head,
 };
 use crate::shared::{DigestRecord, StoredVerdict, Traits};
 
@@ -112,7 +113,7 @@ impl<A: Application> State<A> {
     pub(super) fn apply(
         &mut self,
         (vote, is_trusted): (&Vote, bool),
-        (host, service): (&impl Host, &crate::ServiceState),
+        (host, service): (&impl CoreHost, &crate::ServiceState),
         clients: &RwLock<Clients>,
         applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),
@@ -145,7 +146,7 @@ impl<A: Application> State<A> {
     pub(super) fn store_covering(
         &mut self,
         record: DigestRecord,
-        host: &impl Host,
+        host: &impl CoreHost,
         clients: &Clients,
     ) -> io::Result<()> {
         let (Some((notebook, synced)), Some(store)) = (&mut self.notebook, self.application.as_store())
@@ -159,12 +160,12 @@ impl<A: Application> State<A> {
         Ok(())
     }
 
-    pub(super) fn is_sync_due(&self, host: &impl Host) -> bool {
+    pub(super) fn is_sync_due(&self, host: &impl CoreHost) -> bool {
         self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC_INTERVAL)
     }
 
     /// Makes a state on disk durable, and returns its position.
-    pub(super) fn stored_position(&mut self, host: &impl Host) -> io::Result<Option<StoredPosition>> {
+    pub(super) fn stored_position(&mut self, host: &impl CoreHost) -> io::Result<Option<StoredPosition>> {
         let Some(store) = self.application.as_store() else { return Ok(None) };
         store.sync(Notes::default())?;
         self.notebook.iter_mut().for_each(|(_, synced)| *synced = host.now());
@@ -177,7 +178,7 @@ impl<A: Application> State<A> {
         from: Option<&mut dyn Read>,
         position: StoredPosition,
         own_version: u32,
-        host: &impl Host,
+        host: &impl CoreHost,
     ) -> io::Result<Clients> {
         let (mut clients, application) = (Clients::default(), &mut self.application);
         self.decree = position.decree;

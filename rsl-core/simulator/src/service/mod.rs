@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Alarm, Callers, Clients, Core, Create, Done, DueDigest, Ended, Host, Rules, Snapshot, Time, load_head,
+    Alarm, Callers, Clients, Core, CoreHost, Create, Done, DueDigest, Ended, Rules, Snapshot, Time, load_head,
 };
 use rsl_core_node::{Proof, ServiceState};
 use rsl_core_protocol::types::{Decree, Instant, SetId};
@@ -77,7 +77,7 @@ struct Member<'a> {
     shared: &'a Arc<ServiceState>,
 }
 
-impl Host for Member<'_> {
+impl CoreHost for Member<'_> {
     fn now(&self) -> Instant {
         self.now
     }

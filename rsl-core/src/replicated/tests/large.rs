@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::verdicts::findings;
 use super::*;
-use crate::node::replicated::{Alarm, Core, Host};
+use crate::node::replicated::{Alarm, Core, CoreHost};
 use crate::node::{Checks, ServiceState};
 use crate::replicated::state::Typed;
 use crate::types::{self, Decree, SetId};
@@ -207,7 +207,7 @@ async fn a_constructor_that_clears_shared_data_loses_nothing() {
 
 struct Alone(Arc<ServiceState>);
 
-impl Host for Alone {
+impl CoreHost for Alone {
     fn now(&self) -> types::Instant {
         types::Instant(0)
     }
