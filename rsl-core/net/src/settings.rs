@@ -16,7 +16,7 @@ pub struct NetSettings {
     pub packet_limit: u64,
     /// Larger packets, in bytes, are reported but processed [WIRE-51]. Legacy: m_maxMessageAlertSizeMB.
     pub alert_size: Option<u64>,
-    /// The time from submitting a packet until its last byte is in the socket [WIRE-23]. Legacy: m_sendTimeoutSec.
+    /// How long a submitted packet may wait for the socket while its queue makes no progress [WIRE-23]. Legacy: m_sendTimeoutSec.
     pub send_timeout: Duration,
     /// The maximum number of outstanding packets to a peer [WIRE-28]. Legacy: m_maxOutstandingPerReplica.
     pub max_outstanding: u32,

@@ -10,7 +10,7 @@ use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream,
 pub enum Update<State, Command, Answer> {
     /// What was read from the state. It replaces all earlier updates.
     State(State),
-    /// The next command, with its answer. The answer is `None` if there is no command, or if the answer cannot be encoded.
+    /// The next command, with its answer. An entry that only advances the time has neither. An answer that its codec refuses is `None` too.
     Applied(Applied<Command>, Option<Answer>),
 }
 

@@ -27,7 +27,7 @@ pub(super) struct History {
     pub(super) notes: Vec<Note>,
     /// The accepted votes after the executed state, oldest first.
     pub(super) tail: Vec<Vote>,
-    /// The next vote of the loaded checkpoint.
+    /// The vote for the first decree after the loaded checkpoint, as the checkpoint's header stores it.
     pub(super) saved_next: Option<Vote>,
     /// The protocol version in force. `None` in an empty directory.
     pub(super) version: Option<ProtocolVersion>,

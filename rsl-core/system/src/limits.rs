@@ -122,7 +122,7 @@ pub const fn raise_open_files() {}
 const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
 
 /// Whether `socket` took one of the last descriptors, which are kept for logs, checkpoints and members. Those are the
-/// last quarter of the limit, but at most 256. Descriptors are also scarce while the reserve cannot be filled. The
+/// last quarter of the limit, but at most 256. Descriptors are also scarce while the spare ones in `RESERVE` cannot be opened. The
 /// system gives out the lowest free number, so a high number means that all lower ones are in use [HARD-103].
 #[cfg(unix)]
 pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {

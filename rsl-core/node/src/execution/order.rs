@@ -307,8 +307,8 @@ impl ExecutionOrder {
         if self.reach() {
             return Due::Notifications;
         }
-        // Only decrees wait for the engine; notifications do not. To decide on a checkpoint, the engine may need the application's answer
-        // to a question that is queued after a notification.
+        // Only decrees wait for the engine; a waiting notification could deadlock. To decide on a checkpoint, the engine may need the
+        // application's answer to a question that is queued after that notification.
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));

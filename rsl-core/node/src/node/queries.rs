@@ -97,8 +97,8 @@ impl ReplicaNode {
         questions_for(self.wanted(now), self.cx.core.version(), edit, is_forced)
     }
 
-    /// Accepts an operator's request to change the members. The answers to its [status queries](Self::questions_for)
-    /// must have been checked.
+    /// Accepts an operator's request to change the members. The caller must first query the members that
+    /// [`questions_for`](Self::questions_for) names, and check their answers.
     pub fn wish(&mut self, now: Instant, wish: Wish) {
         self.member.wishes.add(now, wish);
     }

@@ -64,7 +64,7 @@ impl Lease {
     }
 }
 
-/// The end of the lease that a majority has granted, unless it is over. The primary itself grants `length`.
+/// The end of the lease that a majority has granted, unless it is over. The primary counts itself, with a lease of `length` from now.
 pub(super) fn majority_lease(cx: &Context, heartbeats: &Heartbeats, length: Duration) -> Option<Instant> {
     let mut ends: Vec<Instant> = heartbeats.lease_ends(cx).collect();
     ends.push(cx.now + length);

@@ -1,8 +1,8 @@
 //! Handles damage in a journal or in `journal.dat`. First the journal's files are set aside. Then each member that needed them records that
 //! it must learn from the other members before it votes.
 //!
-//! The two steps are independent, because one journal serves many replicas that start at different times. A directory cannot be
-//! opened until its own step is done. The files that were set aside show that the journal was damaged, and not merely absent.
+//! The two steps are separate calls, because one journal serves many replicas that start at different times. A member directory cannot
+//! be opened before the second step. The files that were set aside show that the journal was damaged, and not merely absent.
 
 use std::io;
 use std::path::Path;
