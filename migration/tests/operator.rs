@@ -254,6 +254,25 @@ fn a_member_of_another_set_with_fewer_changes_is_not_added() {
     }
 }
 
+/// [V7-55]
+#[test]
+fn a_cleaned_machine_of_another_set_is_added() {
+    let set = Set::with(1, &["--admin", "socket"]);
+    let place = tempfile::tempdir().unwrap();
+    let mut other = Plan::with_ids(place.path(), &["107"], &["--new-service"]).start(&ours());
+    other.write();
+    other.cluster.kill(0);
+    for file in fs::read_dir(other.dir(0)).unwrap().map(|entry| entry.unwrap().path()) {
+        if file.extension().is_some_and(|end| end == "log" || end == "codex") {
+            fs::remove_file(file).unwrap();
+        }
+    }
+    other.cluster.settings_mut(0).members.push(set.members[0].clone());
+    other.restart(0);
+    let cleaned = other.members[0].to_string();
+    rsl(&["member", "add", text(&set.dir(0)), &cleaned, "--timeout", "1m"]).unwrap();
+}
+
 /// A member that saves starts no election [V7-56].
 #[test]
 fn the_checkpoint_after_a_change_waits_for_a_primary() {

@@ -162,7 +162,12 @@ impl ReplicaNode {
                     && word.is_none_or(|word| word.voting_status != Some(VotingStatus::InDoubt))
             }
         };
-        if own.zip(word.and_then(|word| word.claim.settled)).is_some_and(|(own, theirs)| own != theirs) {
+        // A cleaned directory names its former set until it is invited. It cannot vote, and that is all that its answer shows [V7-55].
+        let may_be_cleaned = !self.cx.members.contains(*member)
+            && !self.cx.state.stored.is_on()
+            && word.is_some_and(|word| word.voting_status == Some(VotingStatus::InDoubt));
+        let theirs = word.and_then(|word| word.claim.settled).filter(|_| !may_be_cleaned);
+        if own.zip(theirs).is_some_and(|(own, theirs)| own != theirs) {
             Some(Absence::OtherSet)
         } else {
             let known = self.cx.members.get(*member)?;
