@@ -273,6 +273,29 @@ fn a_cleaned_machine_of_another_set_is_added() {
     rsl(&["member", "add", text(&set.dir(0)), &cleaned, "--timeout", "1m"]).unwrap();
 }
 
+/// A member whose log fills faster than it saves is always saving [V7-56].
+#[test]
+fn a_routine_save_delays_no_promotion() {
+    let mut set = Plan::new(2, &["--admin", "socket", "--electionDelaySec", "30"]).start(&ours());
+    let primary = set.write();
+    let other = 1 - primary;
+    let named = set.dir(primary);
+    let id = set.members[other].id.clone();
+    rsl(&["member", "demote", text(&named), &id]).unwrap();
+    set.ask(other, "save-delay 600000");
+    set.write();
+    set.until("the member saves", |set| {
+        rsl(&["checkpoint", text(&named), "--on", &id, "--timeout", "1s"]).unwrap_err();
+        set.ask(other, "status")["isSaving"] == 1
+    });
+    set.until("the member votes", |_| {
+        // The command also waits for the checkpoint that follows the promotion.
+        let _ = rsl(&["member", "promote", text(&named), &id, "--timeout", "1s"]);
+        let list = rsl(&["member", "list", text(&named), "--json"]).unwrap();
+        serde_json::from_str::<Value>(&list).unwrap()["members"][other]["voting"] == true
+    });
+}
+
 /// A member that saves starts no election [V7-56].
 #[test]
 fn the_checkpoint_after_a_change_waits_for_a_primary() {

@@ -65,6 +65,8 @@ pub(super) struct Wishes {
     /// The decree of the membership change that left the set with no unfinished change and no non-voting member.
     /// Cleared when a checkpoint is requested.
     plain_from: Option<Decree>,
+    /// The decree of the last such change. All secondaries save a checkpoint after it.
+    last_plain_from: Option<Decree>,
 }
 
 /// The facts that stay fixed during one poll.
@@ -160,6 +162,7 @@ impl Wishes {
             needs_checkpoint: false,
             copies_at: now,
             plain_from: None,
+            last_plain_from: None,
         }
     }
 
@@ -181,6 +184,7 @@ impl Wishes {
         let lists = Lists::of(configuration);
         let ends_ours = (!is_plain(&self.lists)).then(|| configuration.initial_decree.previous());
         self.plain_from = ends_ours.or(self.plain_from).filter(|_| is_plain(&lists));
+        self.last_plain_from = self.plain_from.or(self.last_plain_from);
         (self.lists, self.entered_at, self.poll_at) = (lists, now, Some(now));
         self.notes.enter(&configuration.members);
         self.blank.retain(|member| configuration.members.contains(*member));
@@ -229,7 +233,7 @@ impl Wishes {
         is_ready: bool,
         actions: &mut Vec<Action>,
     ) {
-        let Wishes { lists, notes, open, leading, plain_from, .. } = self;
+        let Wishes { lists, notes, open, leading, plain_from, last_plain_from, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
         // Start from this member's previous `MemberNote`, so that local callers see the primary's last report even if
         // this member is the primary.
@@ -239,9 +243,11 @@ impl Wishes {
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        // Unless the members take turns, they may all save checkpoints at once, and none could lead. So a saving member
-        // then reports that it is not ready.
-        let is_saving = !cx.settings.engine.saves_in_turn && (status.saving || plain_from.is_some());
+        // Members that do not take turns all save at once after a change, and none of them could lead then. Later saves do not count,
+        // because a member with a large state may save without a pause for as long as the load lasts.
+        let is_saving = !cx.settings.engine.saves_in_turn
+            && (status.saving || plain_from.is_some())
+            && cx.files.current_checkpoint() < *last_plain_from;
         note.is_ready = status.state_configuration == lists.number && is_ready && !is_saving;
         note.echo = Some(echo.clone());
         notes.take(now, own, note.clone());
