@@ -14,6 +14,7 @@ use migration::host::{Host, HostSettings, Member};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::tls::Thumbprint;
+use rsl_core::storage::{OsDisk, read_record};
 use rsl_core::wire::admin::{Answer, Edit, Request};
 use serde_json::Value;
 use test_support::until_ok;
@@ -332,6 +333,28 @@ fn an_idle_set_with_legacy_members_and_rare_heartbeats_removes_a_member() {
     let _others: Vec<Host> = others.into_iter().map(start_legacy).collect();
     set.write();
     rsl(&["member", "remove", text(&set.dir(0)), "103", "--timeout", "1m"]).unwrap();
+}
+
+#[test]
+fn a_legacy_member_that_is_down_is_remembered_across_a_restart() {
+    let mut plan = Plan::new(3, &[]);
+    let mut settings = plan.hosts.pop().unwrap();
+    settings.extra.push("--cannot-become".to_owned());
+    plan.hosts[0].extra.push("--admin=socket".to_owned());
+    plan.hosts[1].extra.push("--cannot-become".to_owned());
+    let mut old = Host::start(&legacy(), settings).unwrap();
+    let mut set = plan.start(&ours());
+    set.write();
+    set.until("the primary records the legacy member", |set| {
+        let record = read_record(&OsDisk, &set.dir(0)).ok().flatten();
+        record.is_some_and(|record| record.past.has_legacy_member())
+    });
+    old.kill();
+    set.cluster.kill(0);
+    set.restart(0);
+    set.write();
+    let refusal = rsl(&["member", "demote", text(&set.dir(0)), "102", "--timeout", "1m"]).unwrap_err();
+    assert_has(&refusal, "member 103 runs the legacy library");
 }
 
 #[test]

@@ -218,8 +218,11 @@ impl IdentityState {
     }
 
     fn remember_releases(&mut self) {
-        let entry = |(member, _)| Some(Past::release(member, self.features_of(member)?));
-        let releases: Vec<u32> = self.machine.features().filter_map(entry).collect();
+        // The list comes from the configuration, because `machine` knows no members until the first turn has ended.
+        let members = self.configuration.members.nodes.iter().map(|node| node.id);
+        let others = members.filter(|member| *member != self.record.identity.member);
+        let entry = |member| Some(Past::release(member, self.features_of(member)?));
+        let releases: Vec<u32> = others.filter_map(entry).collect();
         if releases != self.record.past.releases {
             self.record.past.releases = releases;
             self.generations.note_unwritten();
