@@ -245,6 +245,17 @@ impl Checkpointing {
         }
     }
 
+    /// A new primary copies the checkpoint for which it was awaiting its turn. Saving it would stop the set for the whole save.
+    pub(super) fn on_promotion(&mut self, cx: &Context) {
+        let awaited_turn = cx.settings.takes_turns_to_save() && self.held_at.is_none() && !self.is_saving();
+        if awaited_turn
+            && self.copies_checkpoints(cx)
+            && let Some(pending) = self.pending.take()
+        {
+            self.want_copy(cx, pending.at);
+        }
+    }
+
     pub(super) const fn on_saves_aside(&mut self) {
         self.is_aside = true;
     }

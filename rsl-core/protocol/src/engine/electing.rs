@@ -308,6 +308,7 @@ impl Engine {
         self.set_role(Role::Primary);
         self.proposer.begin_term(&self.cx, &mut self.out);
         (self.heartbeats, self.pace) = (Heartbeats::default(), Pace::default());
+        self.checkpoints.on_promotion(&self.cx);
         match self.proposer.reproposal(&self.cx, &self.window, freshest) {
             Ok(vote) => self.propose(vote, Proposal::default()),
             Err(error) => {

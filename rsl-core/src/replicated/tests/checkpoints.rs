@@ -72,9 +72,8 @@ async fn fail_over_during_a_save(has_snapshot: bool) {
     until(|| current() >= if has_snapshot { 3 } else { 2 }).await;
     assert_eq!(saves.begun.load(Ordering::SeqCst), 1);
     set.stop(leader).await;
-    set.leader().await;
-    drop(gate);
     assert_eq!(set.write(&"a=3".to_owned()).await, "2");
+    drop(gate);
     set.member(set.leader().await).checkpoint().await.unwrap();
     set.restart((leader + 1) % 3).await;
     assert_eq!(set.same_state(value).await, "3");
