@@ -39,10 +39,10 @@
 // Bytes of a host name, with its NUL.
 #define RSL_HOST_NAME_SIZE 256
 
-// Most bytes of the cookie of a member set.
+// The maximum size of a member set's cookie, in bytes.
 #define RSL_MAX_MEMBER_SET_COOKIE 8192
 
-// Stand for election although passed decrees wait for execution.
+// Start an election even while committed decrees are waiting for execution.
 #define RSL_CFG_PROMOTE_WHILE_CATCHING_UP 1
 
 // Keep the data in a sub-directory of working_dir named like the member id.
@@ -57,27 +57,29 @@
 // Do not let members of a proposed set bootstrap this replica by message.
 #define RSL_CFG_NO_REMOTE_BOOTSTRAP 16
 
-// After a copied checkpoint, or when it gave up being primary, the machine restarts in place instead of ending for a restart
-// of the process: requests are aborted, notify_status(0) if it was primary, no shut_down, then load_state. Since ABI 1.1.
+// After it has copied a checkpoint or stepped down, the machine restarts in place instead of ending for a restart of the process. It
+// aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI 1.1.
 #define RSL_CFG_RELOAD_IN_PLACE 32
 
-// Every message is answered; accept_message is not called, which saves two changes of threads per vote. Since ABI 1.1.
+// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since ABI 1.1.
 #define RSL_CFG_ACCEPT_ALL_MESSAGES 64
 
-// The log is written over zeroes, which is quicker to sync. Only for sets without legacy members, which fail on the
-// zeroes that a killed process leaves; after a power failure the machine has to be started with the same flag. Since ABI 1.2.
+// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy members, because the
+// legacy library fails on the zeroes that a killed process leaves. After a power failure, the machine must be started with this
+// flag again. Since ABI 1.2.
 #define RSL_CFG_ZEROED_LOG 128
 
 // The machine starts although its log is damaged: it keeps what comes before the damage, and votes only after all other members
-// have answered and it has learned what they have. Since ABI 1.7.
+// have answered and it has caught up with them. Since ABI 1.7.
 #define RSL_CFG_REPAIR_DAMAGE 256
 
 // As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
 // back: legacy members and earlier releases then cannot participate or read the log. Since ABI 1.7.
 #define RSL_CFG_PIPELINING 512
 
-// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. For hundreds of
-// machines. Order and exclusion stay, and a callback that blocks delays no other machine. Thread-local state does not work.
+// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. This is for processes
+// with hundreds of machines. Callbacks keep their order and mutual exclusion, and a callback that blocks delays no other machine.
+// Thread-local state does not work.
 #define RSL_CFG_SHARED_CALLBACKS 1024
 
 // Log Debug entries too.
@@ -92,28 +94,28 @@
 // The library resolves host names itself; resolve_node is not called.
 #define RSL_CB_DEFAULT_RESOLVE 1
 
-// Changes that break callers.
+// The major version of the ABI. It rises with changes that break callers.
 #define RSL_ABI_MAJOR 1
 
-// Additions.
+// The minor version of the ABI. It rises with additions.
 #define RSL_ABI_MINOR 19
 
-// Alone in its decree.
+// The request gets a decree of its own.
 #define RSL_REQ_EXCLUSIVE 1
 
-// With RSL_REQ_EXCLUSIVE: the last request that this machine takes.
+// Together with RSL_REQ_EXCLUSIVE: the machine accepts no further request after this one.
 #define RSL_REQ_LAST 2
 
 // The length of the id of a set in bytes.
 #define RSL_SET_ID_SIZE 16
 
-// Takes the primary cookie; valid inside can_become_primary only.
+// Receives the primary cookie from the application. It is valid only inside can_become_primary.
 typedef struct rsl_cookie_sink rsl_cookie_sink;
 
 // One replica of one replicated state machine.
 typedef struct rsl_machine rsl_machine;
 
-// A member set that was handed out; does not change.
+// An immutable member set that the library has returned.
 typedef struct rsl_member_set rsl_member_set;
 
 // A checkpoint to be read. Used by one thread at a time.
@@ -122,8 +124,8 @@ typedef struct rsl_reader rsl_reader;
 // A checkpoint to be written. Used by one thread at a time.
 typedef struct rsl_writer rsl_writer;
 
-// Result of most functions. 0..6 are the legacy RSLResponseCode, 100 and above are response codes of our own, negative
-// values say that the call itself was wrong or failed; `rsl_last_error` has a text for those. Never renumbered.
+// Result of most functions. 0..6 are the legacy RSLResponseCode, 100 and above are response codes of our own, negative values say
+// that the call itself was wrong or failed; `rsl_last_error` describes a negative result. The codes are never renumbered.
 typedef int32_t rsl_status;
 
 // The configuration. Ranges and defaults are those of the legacy RSLConfigParam; `rsl_config_defaults` fills them in.
@@ -132,45 +134,45 @@ typedef struct rsl_config {
   uint32_t struct_size;
   // RSL_CFG_*.
   uint32_t flags;
-  // After another member's ballot was accepted, no own election for this long. Seconds, 1..3600.
+  // After accepting another member's ballot, the machine starts no election for this long. Seconds, 1..3600.
   int64_t new_leader_grace_period_sec;
   // Longest pause between the decrees of an idle primary. Seconds, 1..3600.
   int64_t heart_beat_interval_sec;
-  // Silence after which a secondary stands for election. Seconds, 1..3600.
+  // A secondary starts an election after this long without a message from the primary. Seconds, 1..3600.
   int64_t election_delay_sec;
-  // Bound of the election delay's randomization. Seconds, 0..2^31-1.
+  // The upper limit for the random part of the election delay. Seconds, 0..2^31-1.
   int64_t max_election_randomize_sec;
   // Period of the status queries while initializing. Seconds, 1..3600.
   int64_t initialize_retry_interval_sec;
-  // Resending a Prepare to disconnected peers. Seconds, 1..3600.
+  // Interval for resending a Prepare to disconnected peers. Seconds, 1..3600.
   int64_t prepare_retry_interval_sec;
-  // Resending a vote to disconnected peers. Seconds, 1..3600.
+  // Interval for resending a vote to disconnected peers. Seconds, 1..3600.
   int64_t vote_retry_interval_sec;
-  // A vote without majority for this long makes the primary step down. Seconds, 1..3600.
+  // The primary steps down if no majority accepts a vote within this time. Seconds, 1..3600.
   int64_t vote_max_outstanding_interval_sec;
-  // Period of a primary's search for a checkpoint to copy. Seconds, 1..3600.
+  // How often a primary looks for a checkpoint to copy. Seconds, 1..3600.
   int64_t cp_query_retry_interval_sec;
   // Time between checkpoints; 0 = by log size only. Seconds.
   int64_t max_checkpoint_interval_sec;
-  // Repetition of Join messages to a new configuration. Seconds, 1..3600.
+  // Interval for resending Join messages to a new configuration. Seconds, 1..3600.
   int64_t join_messages_interval_sec;
   // Log length at which a new log file and a checkpoint are due. MiB, 1..102400.
   int64_t max_log_len_mb;
   // A packet must be written within this time. Seconds, 1..3600.
   uint32_t send_timeout_sec;
-  // Resending a vote to connected peers. Seconds, 1..3600.
+  // Interval for resending a vote to connected peers. Seconds, 1..3600.
   uint32_t receive_timeout_sec;
-  // Votes cached while learning. MiB, 1..1024.
+  // The size limit for votes that are cached while the machine catches up. MiB, 1..1024.
   uint32_t max_cache_length_mb;
-  // Checked, otherwise unused. 1..2^31-1.
+  // The range is checked, but the value is otherwise unused. 1..2^31-1.
   uint32_t max_votes_in_log;
-  // Packets waiting for one peer before broadcasts skip it. 1..2^31-1.
+  // Broadcasts skip a peer when this many packets are waiting for it. 1..2^31-1.
   uint32_t max_outstanding_per_replica;
   // Checkpoint files that are kept. 1..2^31-1.
   uint32_t max_checkpoints;
   // A larger checkpoint raises an alert; 0 = off. GiB.
   uint32_t max_checkpoint_size_gb;
-  // Free space below this many checkpoints raises an alert; 0 = off.
+  // An alert is raised if the free disk space cannot hold this many checkpoints; 0 = off.
   uint32_t min_checkpoint_space_file_count;
   // Log files that are kept. 1..2^31-1.
   uint32_t max_logs;
@@ -178,7 +180,7 @@ typedef struct rsl_config {
   uint32_t log_len_randomize;
   // Randomization of the election delay. Percent, 0..100.
   uint32_t election_randomize;
-  // How many decrees ahead of the executed one a fast read may wait for.
+  // A fast read may wait for a decree that is at most this far ahead of the last executed decree.
   uint32_t fast_read_seq_threshold;
   // Passed votes kept in memory until they are executed; 0 = max_cache_length_mb. MiB.
   uint32_t in_memory_execution_queue_size_mb;
@@ -190,28 +192,29 @@ typedef struct rsl_config {
   uint32_t max_message_alert_size_mb;
   // The working directory; its parent has to exist.
   const char *working_dir;
-  // MiB of requests that may wait, and of reads; 0 = 1024, or a quarter of ulimit -v if less. Not a legacy parameter.
+  // How many MiB of requests may wait; reads have the same limit. 0 means 1024, or a quarter of ulimit -v if that is less. Not a legacy
+  // parameter.
   uint32_t request_queue_limit_mb;
-  // 0.
+  // Padding; always 0.
   uint32_t pad0;
-  // A checkpoint is saved or copied no faster, so that the disk is left to the log; 0 = no limit. MiB per second. Not a
-  // legacy parameter. Since ABI 1.2.
+  // The highest rate at which a checkpoint is saved or copied, which leaves disk bandwidth for the log; 0 = no limit. MiB per second.
+  // Not a legacy parameter. Since ABI 1.2.
   uint32_t checkpoint_rate_mb;
-  // 0.
+  // Padding; always 0.
   uint32_t pad1;
   // A primary steps down when no majority has answered anything for this long, or its log has hung for as long; 0 = the
   // election delay. At most vote_max_outstanding_interval_sec. Seconds. Not a legacy parameter. Since ABI 1.3.
   uint32_t majority_timeout_sec;
-  // 0.
+  // Padding; always 0.
   uint32_t pad2;
-  // The machine ends, by the fatal path, when a write to its log takes longer; 0 = never. Seconds. Not a legacy parameter.
+  // The machine ends with a fatal error when a write to its log takes longer than this; 0 = never. Seconds. Not a legacy parameter.
   // Since ABI 1.6.
   uint32_t disk_hang_limit_sec;
-  // 0.
+  // Padding; always 0.
   uint32_t pad3;
 } rsl_config;
 
-// Gets what operators must see, on the thread concerned. Must not call the library; may end the process.
+// Gets each notification for operators, on the thread that raises it. Must not call the library; may end the process.
 typedef void (RSL_CALL *rsl_notify_fn)(void *ctx,
                                        int32_t level,
                                        int32_t log_id,
@@ -230,7 +233,7 @@ typedef struct rsl_log_record {
   int32_t line;
   // Source file.
   const char *file;
-  // Module.
+  // The module that logged the entry.
   const char *function;
   // What happened.
   const char *title;
@@ -238,7 +241,7 @@ typedef struct rsl_log_record {
   const char *text;
 } rsl_log_record;
 
-// Gets every log entry, on the thread concerned. Must not call the library.
+// Gets every log entry, on the thread that logs it. Must not call the library.
 typedef void (RSL_CALL *rsl_log_fn)(void *ctx, const struct rsl_log_record *record);
 
 // Logging and notifications of the process.
@@ -251,25 +254,25 @@ typedef struct rsl_init_params {
   const char *log_path;
   // NULL = nobody is notified.
   rsl_notify_fn notify;
-  // Given back with every notification.
+  // Passed back to the application with every notification.
   void *notify_ctx;
-  // Replaces log files; NULL = log files.
+  // Receives the log entries in place of log files. If NULL, log files are used.
   rsl_log_fn log;
-  // Given back with every log entry.
+  // Passed back to the application with every log entry.
   void *log_ctx;
 } rsl_init_params;
 
-// Asked before the library ends the process.
+// The exit policy, which the library asks before it ends the process.
 typedef struct rsl_exit_policy {
   // sizeof(rsl_exit_policy).
   uint32_t struct_size;
-  // 0.
+  // Padding; always 0.
   uint32_t pad0;
-  // Given back with every call.
+  // Passed back to the application with every call.
   void *ctx;
-  // Non-zero = do not end the process. A machine that was unloaded stays stopped; one that has to be started again goes
-  // on in place as with RSL_CFG_RELOAD_IN_PLACE, and is asked for before its shut_down. On a thread of the library, or
-  // the one that unloads. `machine` is NULL for RSL_EXIT_REASON_FATAL and rsl_unload_all.
+  // Return non-zero to keep the process alive. A machine that was unloaded then stays stopped. A machine that needs a restart restarts
+  // in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, the call comes before shut_down. It runs on a thread of the library,
+  // or on the thread that unloads. `machine` is NULL for RSL_EXIT_REASON_FATAL and rsl_unload_all.
   int32_t (RSL_CALL *on_exit)(void *ctx, struct rsl_machine *machine, int32_t reason, int32_t exit_code);
 } rsl_exit_policy;
 
@@ -287,7 +290,7 @@ typedef struct rsl_node {
   uint16_t learn_port;
   // Not used, but kept in files up to protocol version 3.
   uint16_t app_port;
-  // 0.
+  // Padding; always 0.
   uint16_t pad0;
   // Not used.
   uint32_t priority;
@@ -297,53 +300,59 @@ typedef struct rsl_node {
 // must return normally, and may call the machine's request and query functions.
 //
 // Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
-// and shut_down of an unload on the thread that unloads. Each machine has its own threads for the others, made by the library or
-// by rsl_spawn. The main one runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
-// notifications of a bootstrap and the first resolve_node for each member of a configuration. One executes and saves, and others
-// run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
-// the others may overlap anything on another thread. With the setting apply_on_loop, before_execute, execute_replicated and
-// after_execute may also run on the thread of the protocol, which the library always makes itself.
+// and shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by
+// the library or by rsl_spawn. The main thread runs can_become_primary, accept_message, notify_status, the aborts of replicated
+// requests, the notifications of a bootstrap and the first resolve_node for each member of a configuration. Another thread
+// executes and saves, and others run fast reads. Callbacks with exclusive access run one at a time, and never during a callback
+// with shared access. Callbacks with shared access may overlap each other. All other callbacks may overlap anything on another
+// thread. With the setting apply_on_loop, before_execute, execute_replicated and after_execute may also run on the thread of the
+// protocol, which the library always makes itself.
 typedef struct rsl_callbacks {
   // sizeof(rsl_callbacks).
   uint32_t struct_size;
   // RSL_CB_*.
   uint32_t flags;
-  // X. Loads a checkpoint, or starts empty when it is NULL. 0 = not usable, the next older one is tried. The reader
-  // belongs to the library. Mandatory.
+  // Runs with exclusive access. Loads a checkpoint, or starts empty if the reader is NULL. Return 0 if the checkpoint is not
+  // usable; the next older one is then tried. The reader belongs to the library. Mandatory.
   int32_t (RSL_CALL *load_state)(void *ctx, struct rsl_reader *reader_or_null);
-  // X. The requests of one decree follow.
+  // Runs with exclusive access. Called before the requests of a decree are executed.
   void (RSL_CALL *before_execute)(void *ctx);
-  // X. Executes a request; its bytes are valid during the call. cookie: that of the request on the machine it was
-  // given to, else NULL. Set *save_state, which is 0, to ask for a checkpoint. Mandatory.
+  // Runs with exclusive access. Executes a request; its bytes are valid during the call. cookie is the request's cookie on the
+  // machine where the request was submitted, and NULL elsewhere. Set *save_state, which starts as 0, to ask for a checkpoint.
+  // Mandatory.
   void (RSL_CALL *execute_replicated)(void *ctx, const void *request, size_t len, void *cookie, int32_t *save_state);
-  // X. The requests of the decree are executed.
+  // Runs with exclusive access. Called after all requests of a decree have been executed.
   void (RSL_CALL *after_execute)(void *ctx);
-  // S if fast reads are serialized, else any time. Mandatory.
+  // Executes a fast read. Runs with shared access if fast reads are serialized; otherwise it may run at any time. Mandatory.
   void (RSL_CALL *execute_fast_read)(void *ctx, const void *request, size_t len, void *cookie);
-  // X for replicated requests, as execute_fast_read for fast reads. The request will not be executed with its cookie;
-  // a replicated one may be executed without. Mandatory.
+  // Returns the cookie of an aborted request. A replicated request may still be executed, but without its cookie. The callback
+  // has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
   void (RSL_CALL *abort_request)(void *ctx, rsl_status why, void *cookie);
-  // S. Writes the state; 0 = not now, and no checkpoint until rsl_machine_allow_save_state. The writer belongs to the
-  // library. When it fails, as it does when the receiver of the state goes away, return 1: then only this save fails. Mandatory.
+  // Runs with shared access. Writes the state. Return 0 to decline; no checkpoint is then saved until
+  // rsl_machine_allow_save_state. The writer belongs to the library. If the writer fails, as it does when the receiver of the
+  // state goes away, return 1: then only this save fails. Mandatory.
   int32_t (RSL_CALL *try_save_state)(void *ctx, struct rsl_writer *writer);
-  // S. A checkpoint of the state after seq is durable in file.
+  // Runs with shared access. A checkpoint of the state after seq is durable in file.
   void (RSL_CALL *state_saved)(void *ctx, uint64_t seq, const char *file);
-  // S. A checkpoint was copied from another replica; file is NULL when a copy that was asked for found no source.
+  // Runs with shared access. A checkpoint was copied from another replica; file is NULL when a copy that was asked for found no
+  // source.
   void (RSL_CALL *state_copied)(void *ctx, uint64_t seq, const char *file_or_null, void *cookie);
-  // X. The machine has become primary (1), or is not primary any more (0). Mandatory.
+  // Runs with exclusive access. The machine has become primary (1), or is not primary any more (0). Mandatory.
   void (RSL_CALL *notify_status)(void *ctx, int32_t is_primary);
-  // X. Everything that earlier primaries got chosen is executed.
+  // Runs with exclusive access. The machine has executed everything that was chosen under earlier primaries.
   void (RSL_CALL *notify_primary_recovered)(void *ctx);
-  // X. The configuration has changed; cookie: that of the change if it was asked for here. Mandatory.
+  // Runs with exclusive access. The configuration has changed. If this machine requested the change, cookie is the cookie of
+  // that request. Mandatory.
   void (RSL_CALL *notify_configuration_changed)(void *ctx, void *cookie);
-  // X. A configuration change that was asked for here will not be notified with its cookie. Mandatory.
+  // Runs with exclusive access. Returns the cookie of an aborted configuration change that this machine requested.
+  // notify_configuration_changed will not get that cookie. Mandatory.
   void (RSL_CALL *abort_change_configuration)(void *ctx, rsl_status why, void *cookie);
-  // May this machine stand for election? NULL = yes.
+  // Returns whether this machine may start an election. A NULL callback means yes.
   int32_t (RSL_CALL *can_become_primary)(void *ctx, struct rsl_cookie_sink *sink);
-  // Should a vote or Prepare of this member be answered? data: the primary cookie of its sender, NULL when there is
-  // none. NULL = yes.
+  // Returns whether a vote or Prepare of this member should be answered. data is the sender's primary cookie, or NULL if there is none.
+  // A NULL callback means yes.
   int32_t (RSL_CALL *accept_message)(void *ctx, const struct rsl_node *from, const void *data, uint32_t len);
-  // Fills in ip and ports of a peer; 1 = usable. NULL = as RSL_CB_DEFAULT_RESOLVE.
+  // Fills in the ip and the ports of a peer, and returns 1 if they are usable. A NULL callback acts like RSL_CB_DEFAULT_RESOLVE.
   int32_t (RSL_CALL *resolve_node)(void *ctx, struct rsl_node *node);
   // The machine has ended, or is about to: the last callback. Mandatory.
   void (RSL_CALL *shut_down)(void *ctx, rsl_status why);
@@ -357,98 +366,98 @@ typedef struct rsl_member_view {
   uint32_t cookie_len;
   // The members; NULL when there are none.
   const struct rsl_node *nodes;
-  // How many.
+  // The number of members.
   size_t node_count;
   // Opaque bytes that travel with the set; NULL when there are none.
   const void *cookie;
 } rsl_member_view;
 
-// The body of a thread that the library wants.
+// The body of a thread that the library asks the application to create.
 typedef uint32_t (RSL_CALL *rsl_thread_main)(void *arg);
 
-// Creates the threads that run callbacks; all others are native.
+// Creates the threads that run callbacks; the library creates all other threads itself.
 typedef struct rsl_spawn {
   // sizeof(rsl_spawn).
   uint32_t struct_size;
-  // 0.
+  // Padding; always 0.
   uint32_t pad0;
-  // Given back with every call.
+  // Passed back to the application with every call.
   void *ctx;
-  // Has to run start(arg) exactly once, on another thread, and return 0. Priority: 0 normal, 3 highest. Any other
-  // result means that it will never run, and fails the call that needed the thread.
+  // Has to run start(arg) exactly once, on another thread, and return 0. Priority: 0 normal, 3 highest. Any other result means that
+  // start will never run, and fails the call that needed the thread.
   int32_t (RSL_CALL *spawn)(void *ctx, rsl_thread_main start, int32_t priority, void *arg);
 } rsl_spawn;
 
-// Makes everything durable that was executed, and returns the sequence number that is stored with it; 0 for an empty state. If it
-// cannot, it calls rsl_machine_fail. Called before each load_state, after that of a copied state, and in place of try_save_state
-// when a checkpoint is due. Nothing is executed meanwhile.
+// Makes all executed requests durable, and returns the sequence number that is stored with them; 0 for an empty state. If it cannot, it
+// calls rsl_machine_fail. Called before each load_state, after the load_state of a copied state, and in place of try_save_state when a
+// checkpoint is due. Nothing is executed meanwhile.
 typedef uint64_t (RSL_CALL *rsl_make_durable_fn)(void *ctx);
 
-// As rsl_make_durable_fn. It also writes the id that is stored with the sequence number to set_id, which has RSL_SET_ID_SIZE bytes.
-// They are zeroes at the call, and stay so if no id is stored. Since ABI 1.11.
+// As rsl_make_durable_fn. It also fills set_id with the id that is stored with the sequence number. The RSL_SET_ID_SIZE bytes of set_id
+// are zero on entry, and stay zero if no id is stored. Since ABI 1.11.
 typedef uint64_t (RSL_CALL *rsl_make_durable_with_id_fn)(void *ctx, uint8_t *set_id);
 
 // What a primary knows of one member.
 typedef struct rsl_health {
   // sizeof(rsl_health).
   uint32_t struct_size;
-  // 1 for the machine that was asked, which comes last.
+  // 1 if this entry describes the queried machine itself. That entry comes last.
   uint8_t is_primary;
-  // 1 = connected as far as known.
+  // 1 if the member is connected, as far as the primary knows.
   uint8_t connected;
   // 1 = the address is not known.
   uint8_t needs_resolve;
-  // 0.
+  // Padding; always 0.
   uint8_t pad0;
   // The member.
   char member_id[RSL_MEMBER_ID_SIZE];
-  // Packets submitted and not finished.
+  // The number of packets for this member that were submitted and are not yet completely sent.
   int32_t num_outstanding;
   // Failed sends since the last one that worked.
   uint32_t consecutive_failures;
-  // When it was marked failed. Microseconds since 1970, UTC; 0 = never.
+  // When the member was marked as failed. Microseconds since 1970, UTC; 0 = never.
   int64_t failed_at_us;
-  // When the last send completed, well or not.
+  // When the last send completed or failed.
   int64_t last_request_sent_at_us;
-  // When its last vote answer arrived.
+  // When the member's last acknowledgement of a vote arrived.
   int64_t last_request_voted_at_us;
-  // The highest decree it accepted.
+  // The highest decree that the member has accepted.
   uint64_t last_request_voted_decree;
-  // Payload of its last vote answer.
+  // The vote payload in the member's last acknowledgement.
   uint64_t last_vote_payload;
 } rsl_health;
 
-// Increments since the previous call. Times in microseconds.
+// How much each counter has grown since the previous call of rsl_machine_stats. Times are in microseconds.
 typedef struct rsl_stats {
   // sizeof(rsl_stats).
   uint32_t struct_size;
-  // 0.
+  // Padding; always 0.
   uint32_t pad0;
-  // Length of the period.
+  // The length of the period that these counters cover.
   uint64_t capture_time_us;
-  // Advance of the current sequence number.
+  // How much the current sequence number has grown.
   uint64_t decrees_executed;
-  // Votes read back, and files served on the learn port.
+  // The number of log reads: votes that were read back from the log, and files that were served on the learn port.
   uint64_t log_reads;
-  // Their bytes.
+  // The total bytes of the log reads.
   uint64_t log_read_bytes;
-  // Their time.
+  // The total time of the log reads.
   uint64_t log_read_us;
   // Votes appended to the log.
   uint64_t log_writes;
-  // Their bytes, rounded up to pages.
+  // The total bytes of the log writes, rounded up to pages.
   uint64_t log_write_bytes;
-  // Their time.
+  // The total time of the log writes.
   uint64_t log_write_us;
-  // From proposing votes to their majority, altogether.
+  // The total time from proposing each vote until a majority has accepted it.
   uint64_t voting_time_us;
   // The longest read.
   uint32_t log_read_max_us;
   // The longest write.
   uint32_t log_write_max_us;
-  // The longest time to a majority.
+  // The longest time from proposing a vote until a majority accepted it.
   uint32_t voting_time_max_us;
-  // 0.
+  // Padding; always 0.
   uint32_t pad1;
 } rsl_stats;
 
@@ -458,7 +467,7 @@ typedef struct rsl_engine_status {
   uint32_t struct_size;
   // 0 inactive, 1 primary, 2 secondary, 3 preparing, 4 initializing.
   int32_t role;
-  // The protocol version it speaks now.
+  // The protocol version that the machine speaks now.
   int32_t version;
   // 1 while a checkpoint is being saved.
   int32_t is_saving;
@@ -472,7 +481,7 @@ typedef struct rsl_engine_status {
   uint32_t accepted_configuration;
   // Decree of the newest accepted vote.
   uint64_t accepted_decree;
-  // Number of its ballot.
+  // Number of the ballot of the newest accepted vote.
   uint32_t accepted_ballot;
   // Number of the highest ballot promised.
   uint32_t promised_ballot;
@@ -480,11 +489,11 @@ typedef struct rsl_engine_status {
   char accepted_member[RSL_MEMBER_ID_SIZE];
   // Owner of the promised ballot.
   char promised_member[RSL_MEMBER_ID_SIZE];
-  // The member named in the newest accepted ballot, if it is known; else empty.
+  // The member that owns the newest accepted ballot. Empty if that member is unknown.
   char current_primary[RSL_MEMBER_ID_SIZE];
   // Decree of the newest checkpoint; 0 = none.
   uint64_t checkpointed_decree;
-  // Size of its file.
+  // Size of the newest checkpoint's file.
   uint64_t checkpoint_size;
   // A checkpoint is to be saved at this decree; 0 = none.
   uint64_t save_checkpoint_at;
@@ -492,13 +501,13 @@ typedef struct rsl_engine_status {
   uint64_t copy_checkpoint_at;
 } rsl_engine_status;
 
-// A log file that is served.
+// A log file that the machine serves to other members.
 typedef struct rsl_log_file {
-  // Its first decree; 0 = it holds no vote.
+  // The first decree in the file, or 0 if the file holds no vote.
   uint64_t first;
-  // Its last decree.
+  // The last decree in the file.
   uint64_t last;
-  // Bytes of its records.
+  // The total size of the file's records, in bytes.
   uint64_t len;
 } rsl_log_file;
 
@@ -508,34 +517,34 @@ typedef uint32_t rsl_win32;
 // Writes the application's state; the writer is valid during the call.
 typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 
-// Done. For a request: accepted, its cookie comes back exactly once.
+// Success. If the call submitted a request, the request was accepted, and its cookie comes back exactly once.
 #define RSL_OK 0
 
-// This replica is not far enough for the fast read.
+// This replica has not yet executed the decree that the fast read needs.
 #define RSL_FAST_READ_STALE 1
 
 // This replica is not the primary. For an aborted request: its outcome is unknown.
 #define RSL_NOT_PRIMARY 2
 
-// The replica drains or shuts down.
+// The replica is draining its requests, or is shutting down.
 #define RSL_SHUTTING_DOWN 3
 
 // A primary of an earlier bootstrap has been seen.
 #define RSL_ALREADY_BOOTSTRAPPED 4
 
-// The bootstrap did not come to a primary in time, or cannot.
+// The bootstrap did not produce a primary in time, or cannot succeed.
 #define RSL_BOOTSTRAP_FAILED 5
 
 // An argument that the library understands but cannot use: an empty or oversized request, an unusable member set.
 #define RSL_INVALID_PARAMETER 6
 
-// Too many bytes of requests wait already; try again later.
+// The request queue has reached its size limit; try again later.
 #define RSL_QUEUE_FULL 100
 
 // A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
 #define RSL_NOT_FORWARDED 101
 
-// NULL, out of range or malformed.
+// An argument is NULL, out of range or malformed.
 #define RSL_E_ARGUMENT (-1)
 
 // The machine is not initialised, was unloaded, or is running already.
@@ -547,7 +556,7 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // The buffer is too small; the needed count was written.
 #define RSL_E_BUFFER_TOO_SMALL (-4)
 
-// A struct_size that cannot be, or a field this library does not know is used.
+// A struct_size is invalid, or the caller uses a field that this library does not know.
 #define RSL_E_ABI (-5)
 
 // The configuration is refused.
@@ -556,19 +565,19 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // A file operation failed.
 #define RSL_E_IO (-7)
 
-// Files are damaged, or the application refused every state they hold.
+// Files are damaged, or the application refused to load every saved state.
 #define RSL_E_CORRUPT (-8)
 
 // A port cannot be listened on.
 #define RSL_E_NETWORK (-9)
 
-// TLS was asked for and cannot be had.
+// TLS was requested, but cannot be set up.
 #define RSL_E_TLS (-10)
 
 // There is no such member or checkpoint.
 #define RSL_E_NOT_FOUND (-11)
 
-// Above a limit.
+// An argument exceeds a size limit.
 #define RSL_E_TOO_LARGE (-12)
 
 // A callback reported failure.
@@ -595,7 +604,7 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // Win32: the data is damaged.
 #define RSL_WIN32_CRC 23
 
-// Win32: in use by somebody else.
+// Win32: the file is in use by somebody else.
 #define RSL_WIN32_SHARING_VIOLATION 32
 
 // Win32: the end of the stream.
@@ -641,38 +650,39 @@ uint64_t RSL_CALL rsl_struct_size(int32_t which);
 // Fills in the legacy defaults; working_dir becomes NULL. struct_size is set by the caller.
 rsl_status RSL_CALL rsl_config_defaults(struct rsl_config *config);
 
-// Installs logging and notifications. May be repeated: the new settings replace the old ones. Machines work without it;
-// log entries go to standard error then. Its texts are copied; its functions stay in use.
+// Installs logging and notifications. May be repeated: the new settings replace the old ones. Machines work without it; log entries go to
+// standard error then. The strings in params are copied; the functions stay in use.
 //
-// RSL_E_IO when the log files cannot be opened: nothing is logged then, notifications are given.
+// Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still delivered.
 rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
 
 // With 1, every log entry of the levels Warning, Error and Alert also goes to the notify function, with its fields as the message,
-// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 ends that. It holds for the
-// process, and may be set at any time. Since ABI 1.12.
+// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 turns this off. The setting applies to
+// the whole process, and may be set at any time. Since ABI 1.12.
 void RSL_CALL rsl_notify_warnings(int32_t yes);
 
 // Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
 // afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
 void RSL_CALL rsl_shutdown(void);
 
-// Says who is asked before the library ends the process; NULL = nobody. The struct is copied.
+// Sets the exit policy, which is asked before the library ends the process; NULL removes it. The struct is copied.
 rsl_status RSL_CALL rsl_set_exit_policy(const struct rsl_exit_policy *policy_or_null);
 
-// After a failed assertion: 1 (the default) = exit code 1, 0 = abort, for the system's own dumps; on Windows the exception 1653.
+// Sets how a failed assertion ends the process. With 1, the default, it exits with code 1. With 0, it aborts, so that the system can write
+// a dump; on Windows it raises exception 1653.
 void RSL_CALL rsl_set_minidump_enabled(int32_t on);
 
-// Machines that are initialised from now on listen on all addresses, and connect from any. Cannot be taken back.
+// Machines that are initialised from now on listen on all addresses, and connect from any address. This cannot be undone.
 void RSL_CALL rsl_enable_listen_on_all_ips(void);
 
 // Microseconds since the system has started, on a monotonic clock.
 uint64_t RSL_CALL rsl_tick_count_us(void);
 
-// The 64-bit checksum of messages, log records and checkpoints; 0 for NULL with a length.
+// The 64-bit checksum of messages, log records and checkpoints; 0 if data is NULL and len is not 0.
 uint64_t RSL_CALL rsl_checksum(const void *data, size_t len);
 
-// The text for the last negative result on this thread, and since ABI 1.12 for RSL_INVALID_PARAMETER too: copied, cut to fit,
-// NUL-terminated. Returns its full length without the NUL.
+// Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a message too, since ABI
+// 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length without the NUL.
 size_t RSL_CALL rsl_last_error(char *buffer,
                                size_t cap);
 
@@ -680,7 +690,7 @@ size_t RSL_CALL rsl_last_error(char *buffer,
 // policy, exit code 1. For callers that cannot go on, such as a callback that caught an exception. Does not return.
 void RSL_CALL rsl_fatal(const char *what);
 
-// Writes an entry of a binding to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are taken as Error.
+// Lets a language binding write an entry to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are taken as Error.
 rsl_status RSL_CALL rsl_log(int32_t level,
                             const char *title);
 
@@ -688,37 +698,37 @@ rsl_status RSL_CALL rsl_log(int32_t level,
 // address, or no port.
 rsl_status RSL_CALL rsl_resolve_node(struct rsl_node *node);
 
-// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of
-// the two thumbprints (40 hexadecimal digits, or 64 of SHA-256), and shows the first of these certificates that is here
-// with its private key. NULL, NULL turns TLS off, unless subjects are set.
+// Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of the two
+// thumbprints (40 hexadecimal digits, or 64 of SHA-256), and presents the first of these certificates that is available locally with its
+// private key. NULL, NULL turns TLS off, unless subjects are set.
 //
-// RSL_E_TLS: a thumbprint is malformed, or no usable certificate has one. Earlier settings stay in force; without any, every
-// connection is refused and no machine starts until a call succeeds.
+// RSL_E_TLS: a thumbprint is malformed, or no usable certificate matches a thumbprint. Earlier settings stay in force; if there are none,
+// every connection is refused and no machine starts until a call succeeds.
 rsl_status RSL_CALL rsl_tls_set_thumbprints(const char *a_or_null,
                                             const char *b_or_null,
                                             int32_t validate_chain,
                                             int32_t check_revocation);
 
-// Also accepts peers by the subject of their certificate, if one of the listed certificates has issued it: thumbprints,
-// separated by semicolons. A subject without such a list is refused. consider_whitelist: a thumbprint of
-// rsl_tls_set_thumbprints alone is enough, too. Result as there.
+// Also accepts peers by the subject of their certificate, if one of the listed certificates has issued it. Each parents argument lists
+// thumbprints, separated by semicolons. A subject without such a list is refused. With consider_whitelist, a thumbprint of
+// rsl_tls_set_thumbprints alone is enough, too. The results are those of rsl_tls_set_thumbprints.
 rsl_status RSL_CALL rsl_tls_set_subjects(const char *subject_a_or_null,
                                          const char *parents_a_or_null,
                                          const char *subject_b_or_null,
                                          const char *parents_b_or_null,
                                          int32_t consider_whitelist);
 
-// Where certificates and private keys are: dir:/path or file:/path. Without this call the environment variable
-// RSL_TLS_CERTS says it, else it is /etc/rsl/certs. RSL_E_TLS when TLS is on and nothing there fits.
+// Sets where certificates and private keys are: dir:/path or file:/path. The default is the environment variable RSL_TLS_CERTS, or else
+// /etc/rsl/certs. RSL_E_TLS when TLS is on and the source has no suitable certificate.
 rsl_status RSL_CALL rsl_tls_set_certificate_source(const char *source);
 
 // Stricter checks of peers, off by default. member_names: the certificate of a member must name it, as the alternative name
-// URI:rsl:member:ID, so that a stolen one speaks for no other member. end_refused: changed settings also end the open
+// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. end_refused: changed settings also end the open
 // connections whose peer they would refuse.
 void RSL_CALL rsl_tls_set_checks(int32_t member_names,
                                  int32_t end_refused);
 
-// 1 = connections are protected.
+// Returns 1 if connections are protected by TLS.
 int32_t RSL_CALL rsl_tls_is_enabled(void);
 
 // Creates a machine that does nothing yet. The table is copied; ctx is given to every callback. Release it with
@@ -730,12 +740,14 @@ rsl_status RSL_CALL rsl_machine_create(const struct rsl_callbacks *callbacks,
 // Starts the machine: restores its state from the working directory, listens, and joins the set. Blocks for the whole
 // restore, whose callbacks run on this thread, and for minutes while a port is taken.
 //
-// With members it is configuration 1 of a directory that knows none; without (NULL) it waits to be bootstrapped, which
-// needs version 4 or later. self is this node; version 1..6; spawn creates the threads that run callbacks, NULL = native
-// threads with the default stack of the process. After a failure everything is released and the machine can be initialised again.
+// If members is given, it becomes configuration 1 of a directory that has no configuration yet. If members is NULL, the machine waits to
+// be bootstrapped, which needs version 4 or later. self is this node; version is 1..6. spawn creates the threads that run callbacks; NULL
+// selects native threads with the default stack of the process. After a failure everything is released and the machine can be initialised
+// again.
 //
-// RSL_E_STATE when it runs already, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after rsl_cancel_call,
-// RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
+// Errors: RSL_E_STATE when the machine is already running, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after
+// rsl_cancel_call, RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be
+// used.
 rsl_status RSL_CALL rsl_machine_initialize(struct rsl_machine *machine,
                                            const struct rsl_config *config,
                                            const struct rsl_member_view *members_or_null,
@@ -745,20 +757,22 @@ rsl_status RSL_CALL rsl_machine_initialize(struct rsl_machine *machine,
                                            const struct rsl_spawn *spawn_or_null,
                                            int32_t independent_heartbeat);
 
-// Executes the history in a directory, as far as its logs prove it, up to decree max_seq: without ports, threads or
+// Executes the history in a directory, as far as its logs show it to be committed, up to decree max_seq: without ports, threads or
 // writing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
-// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With
-// max_seq 0 nothing is done.
+// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With max_seq 0 nothing
+// is done.
 //
-// RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow it.
+// Errors: RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow a
+// replay.
 rsl_status RSL_CALL rsl_machine_replay(struct rsl_machine *machine,
                                        const char *directory,
                                        uint64_t max_seq);
 
-// As rsl_machine_replay; then the state is written to the directory checkpoint_dir as the checkpoint of decree
-// checkpoint_seq, whatever it is the state of.
+// As rsl_machine_replay; then the state is written to the directory checkpoint_dir as the checkpoint of decree checkpoint_seq, whatever
+// decree the state has actually reached.
 //
-// RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the directory itself, RSL_E_IO when it cannot be written.
+// Errors: RSL_E_ARGUMENT when checkpoint_seq is 0 or checkpoint_dir is the replayed directory, RSL_E_IO when the checkpoint cannot be
+// written.
 rsl_status RSL_CALL rsl_machine_replay_to_checkpoint(struct rsl_machine *machine,
                                                      const char *directory,
                                                      uint64_t max_seq,
@@ -772,13 +786,13 @@ int32_t RSL_CALL rsl_machine_is_running(const struct rsl_machine *machine);
 // Adopts a first member set, sends it to the members and waits for the first primary. Waits up to
 // timeout_sec, at least a second; after a timeout the set stays adopted.
 //
-// RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
+// Errors: RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
 rsl_status RSL_CALL rsl_machine_bootstrap(struct rsl_machine *machine,
                                           const struct rsl_member_view *members,
                                           uint32_t timeout_sec);
 
-// Waits until the machine handles no more messages and timers; execution and fast reads continue. For tests.
-// Without effect when it is paused already.
+// Pauses the machine, and waits until it handles no more messages and timers; execution and fast reads continue. This is for tests. It has
+// no effect if the machine is already paused.
 rsl_status RSL_CALL rsl_machine_pause(struct rsl_machine *machine);
 
 // Ends a pause; without effect when there is none.
@@ -787,7 +801,7 @@ rsl_status RSL_CALL rsl_machine_resume(struct rsl_machine *machine);
 // Sets any setting of docs/SETTINGS.md by its name, such as "election_delay" to "3 s", for every later rsl_machine_initialize
 // of this machine. It replaces the value in rsl_config, and an environment variable such as RSL_ELECTION_DELAY replaces both.
 //
-// RSL_E_CONFIG when no setting has the name, or the value does not suit it.
+// Errors: RSL_E_CONFIG when no setting has the name, or the value does not suit it.
 rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine,
                                     const char *name,
                                     const char *value);
@@ -805,8 +819,8 @@ rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *mac
 // the election delay sets election_delay by name, which keeps fast_failover off. Since ABI 1.12.
 rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 
-// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL takes that back. All
-// members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
+// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL returns to a state in memory.
+// All members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
 // transaction, which after_execute ends. Then:
 //
 // - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
@@ -817,77 +831,77 @@ rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 //
 // The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 //
-// RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
+// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,
                                                   rsl_make_durable_fn make_durable,
                                                   void *ctx);
 
-// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a
-// sequence number, in the same transaction. A start then fails when the state belongs to another set. The later of the two calls
-// counts.
+// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a sequence
+// number, in the same transaction. A start then fails when the state belongs to another set. If both functions are called, the later call
+// wins.
 //
-// RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
+// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk_with_id(struct rsl_machine *machine,
                                                           rsl_make_durable_with_id_fn make_durable,
                                                           void *ctx);
 
-// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
-// end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
-// the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
-// machine, or of one that this machine is unloading: there it only begins. No-op when nothing runs. The machine may be initialised again.
+// Ends the machine: chosen decrees finish, waiting requests are aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads end and
+// ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn, the process ends with
+// code 0 unless the exit policy says otherwise. The call waits for all these steps. Inside a callback of this machine, or of a machine
+// that this machine is unloading, it only begins them. It does nothing if the machine is not running. The machine may be initialised
+// again.
 //
-// RSL_E_CALLBACK after rsl_cancel_call.
+// Errors: RSL_E_CALLBACK after rsl_cancel_call.
 rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);
 
-// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
-// rsl_cancel_call the remaining ones keep running.
+// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After rsl_cancel_call the
+// remaining machines keep running.
 void RSL_CALL rsl_unload_all(void);
 
-// Ends this machine alone, because the application cannot continue: it logs the reason, aborts, and calls shut_down. The process
-// continues, and the machine may be initialised again. During a start, that fails instead. Never waits.
+// Ends this machine alone, because the application cannot continue: it logs the reason, aborts waiting requests, and calls shut_down. The
+// process continues, and the machine may be initialised again. If the machine is starting, the start fails instead. Never waits.
 //
-// Call it inside the callback that fails, and return from that as usual. The decree gets no further execute_replicated and no
-// after_execute; its other cookies, unless NULL, come back in abort_request. A restart executes it again.
+// Call it inside the callback that fails, and return from that callback as usual. The decree gets no further execute_replicated and no
+// after_execute; its other cookies, unless NULL, come back in abort_request. After a restart, the decree is executed again.
 //
-// RSL_E_STATE. Since ABI 1.10.
+// Errors: RSL_E_STATE. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_fail(struct rsl_machine *machine,
                                      const char *reason_or_null);
 
-// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of
-// this machine it is rsl_machine_abandon. NULL is allowed.
+// Releases a machine. If the machine is running, it is stopped first, with all its callbacks, without ending the process. Inside a
+// callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
 void RSL_CALL rsl_machine_destroy(struct rsl_machine *machine);
 
-// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. One that runs
-// is ended without ending the process; the call waits up to a second for that. NULL is allowed.
+// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. If the machine is running,
+// it is stopped without ending the process; the call waits up to a second for that. NULL is allowed.
 void RSL_CALL rsl_machine_abandon(struct rsl_machine *machine);
 
-// For a callback that cannot continue, such as one that has caught an exception: gives up the rsl_machine_initialize,
-// rsl_machine_replay*, rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases
-// what it holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
+// For a callback that cannot continue, such as one that has caught an exception: cancels the rsl_machine_initialize, rsl_machine_replay*,
+// rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases what it
+// holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
 //
-// RSL_E_STATE when this thread is in no such call, or that is cancelled already.
+// Errors: RSL_E_STATE when this thread is in no such call, or the call has already been cancelled.
 rsl_status RSL_CALL rsl_cancel_call(void *reason);
 
-// The reason of the last rsl_cancel_call on this thread, once; else NULL.
+// Returns the reason of the last rsl_cancel_call on this thread, and clears it. Returns NULL if there is none.
 void *RSL_CALL rsl_take_cancel_reason(void);
 
-// Says who is asked before the library ends the process for this machine, instead of the policy of rsl_set_exit_policy;
-// NULL = that one again. A failed assertion belongs to no machine. The struct is copied.
+// Sets the exit policy that is asked before the library ends the process for this machine. It overrides the policy of rsl_set_exit_policy,
+// and NULL removes the override. A failed assertion belongs to no machine. The struct is copied.
 rsl_status RSL_CALL rsl_machine_set_exit_policy(struct rsl_machine *machine,
                                                 const struct rsl_exit_policy *policy_or_null);
 
-// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init; a NULL function =
-// to the function of rsl_init again. *notify gets what was set before.
+// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init. A NULL function restores the function
+// of rsl_init. On return, *notify holds the previous function.
 rsl_status RSL_CALL rsl_swap_thread_notify(rsl_notify_fn *notify);
 
-// Removes the notify function of rsl_init if it is this one; logging continues. Waits up to 2 s for notifications in
-// progress.
+// Removes the notify function of rsl_init if it equals notify; logging continues. Waits up to 2 s for notifications in progress.
 void RSL_CALL rsl_remove_notify(rsl_notify_fn notify);
 
-// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, any value, comes back
+// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, which may have any value, comes back
 // in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
 //
-// RSL_INVALID_PARAMETER when it is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
+// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE,
 // RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_replicate(struct rsl_machine *machine,
                                           const void *request,
@@ -896,12 +910,12 @@ rsl_status RSL_CALL rsl_machine_replicate(struct rsl_machine *machine,
                                           uint32_t flags);
 
 // Submits a request on any machine of the set. It goes to the primary, which needs ABI 1.10 too, and waits through elections for up to
-// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back
-// on this machine, in exactly one execute_replicated or abort_request. Aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL the request is
-// never executed; with RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN it may be, without its cookie.
+// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on
+// this machine, in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL is
+// never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed, without its cookie.
 //
-// RSL_INVALID_PARAMETER when it is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied, RSL_SHUTTING_DOWN,
-// RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied,
+// RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_forward(struct rsl_machine *machine,
                                         const void *request,
                                         size_t len,
@@ -912,7 +926,7 @@ rsl_status RSL_CALL rsl_machine_forward(struct rsl_machine *machine,
 // to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
 // abort_request.
 //
-// RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
+// Errors: RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
 // RSL_E_STATE, RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_fast_read(struct rsl_machine *machine,
                                           uint64_t max_seen,
@@ -921,11 +935,11 @@ rsl_status RSL_CALL rsl_machine_fast_read(struct rsl_machine *machine,
                                           void *cookie,
                                           uint32_t timeout_ms);
 
-// Submits a read that needs everything that was answered before this call, on any machine of the set. The machine asks a
-// majority for that and writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
+// Submits a read that sees every request that any machine of the set answered before this call. To ensure this, the machine asks
+// a majority, but writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
 // exactly one execute_fast_read or, after timeout_ms, abort_request.
 //
-// RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
+// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
                                                 const void *request,
                                                 size_t len,
@@ -934,9 +948,9 @@ rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
 
 // Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
 // them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
-// abort_change_configuration. It stays in this process; what peers should see goes into the cookie of the set.
+// abort_change_configuration. That cookie stays in this process; data that peers should see goes into the cookie of the set.
 //
-// RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
+// Errors: RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
 rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine,
                                                      const struct rsl_member_view *members,
                                                      void *cookie);
@@ -944,27 +958,28 @@ rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine
 // Copies a checkpoint from a peer that has one at least as new, on a new thread. After RSL_OK there is exactly one
 // state_copied with this cookie.
 //
-// RSL_SHUTTING_DOWN, RSL_E_STATE.
+// Errors: RSL_SHUTTING_DOWN, RSL_E_STATE.
 rsl_status RSL_CALL rsl_machine_copy_state(struct rsl_machine *machine,
                                            void *cookie);
 
-// Asks for one candidacy; where load or execution is in its way, it is tried for up to an election delay.
+// Asks the machine to start one election. If a checkpoint or the execution prevents that, the machine keeps trying for up to an election
+// delay.
 rsl_status RSL_CALL rsl_machine_attempt_promotion(struct rsl_machine *machine);
 
-// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless the
-// exit policy says otherwise. Ignored unless primary, below version 5, and without a possible successor.
+// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless the exit policy says
+// otherwise. The call is ignored if the machine is not primary, the version is below 5, or no other member can take over.
 rsl_status RSL_CALL rsl_machine_relinquish_primary(struct rsl_machine *machine);
 
-// Another election delay from the next deadline on; 0 counts as 100 ms.
+// Sets the election delay, which applies from the next deadline on; 0 counts as 100 ms.
 rsl_status RSL_CALL rsl_machine_change_election_delay(struct rsl_machine *machine, uint32_t seconds);
 
-// Suspends (0) or allows saving checkpoints. Not kept over a restart.
+// Suspends (0) or allows saving checkpoints. The choice does not survive a restart.
 rsl_status RSL_CALL rsl_machine_allow_save_state(struct rsl_machine *machine, int32_t yes);
 
-// The payload of this machine's vote answers, from the next one on.
+// Sets the payload of this machine's answers to votes, from the next answer on.
 rsl_status RSL_CALL rsl_machine_set_vote_payload(struct rsl_machine *machine, uint64_t payload);
 
-// Whether messages are answered, where RSL_CFG_GLOBAL_ACCEPT_FLAG says that this flag decides.
+// Sets whether the machine answers messages. This applies only with RSL_CFG_GLOBAL_ACCEPT_FLAG.
 rsl_status RSL_CALL rsl_machine_set_accept_messages(struct rsl_machine *machine, int32_t accept);
 
 // The last executed decree; inside execute_replicated the one being executed. Waits for nothing. 0 before initialize.
@@ -978,14 +993,14 @@ rsl_status RSL_CALL rsl_machine_get_set_id(const struct rsl_machine *machine,
 // The last decree known here to be chosen. Waits for nothing. 0 before initialize.
 uint64_t RSL_CALL rsl_machine_highest_passed_sequence(const struct rsl_machine *machine);
 
-// 1 = stable primary or stable secondary. Waits for nothing.
+// Returns 1 if the machine is a stable primary or a stable secondary. Waits for nothing.
 int32_t RSL_CALL rsl_machine_is_stable(const struct rsl_machine *machine);
 
-// 1 = a chosen decree waits for execution or is being executed. Waits for nothing.
+// Returns 1 if a chosen decree waits for execution or is being executed. Waits for nothing.
 int32_t RSL_CALL rsl_machine_has_pending_execution(const struct rsl_machine *machine);
 
-// The node named in the newest accepted ballot, with its effective learn port: a hint. A node without id when it is
-// unknown.
+// The node named in the newest accepted ballot, with its effective learn port. This is only a hint. If the primary is unknown, the node
+// has an empty id.
 rsl_status RSL_CALL rsl_machine_current_primary(struct rsl_machine *machine,
                                                 struct rsl_node *out);
 
@@ -995,10 +1010,11 @@ rsl_status RSL_CALL rsl_machine_get_configuration(struct rsl_machine *machine,
                                                   struct rsl_member_set **out,
                                                   uint32_t *number_or_null);
 
-// What a primary knows of its members: peers in the order of the configuration, then itself; nothing elsewhere. The caller
-// sets struct_size of the first element; it is the distance of the elements. *count always gets the number of members.
+// On a primary, fills the array with the health of each member: first the peers in the order of the configuration, then the
+// primary itself. Any other machine reports no members. The caller sets struct_size of the first element; it is the distance
+// between the elements. *count always gets the number of members.
 //
-// RSL_E_BUFFER_TOO_SMALL when cap is below that; the array then has the first cap members.
+// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count; the array then has the first cap members.
 rsl_status RSL_CALL rsl_machine_replicas_health(struct rsl_machine *machine,
                                                 struct rsl_health *array,
                                                 size_t cap,
@@ -1006,12 +1022,12 @@ rsl_status RSL_CALL rsl_machine_replicas_health(struct rsl_machine *machine,
 
 // What a primary knows of one member, itself included.
 //
-// RSL_E_NOT_FOUND when it is not primary, or does not know the member.
+// Errors: RSL_E_NOT_FOUND when the machine is not primary, or does not know the member.
 rsl_status RSL_CALL rsl_machine_replica_health(struct rsl_machine *machine,
                                                const char *member_id,
                                                struct rsl_health *out);
 
-// The increments since the previous call.
+// Fills in how much the machine's counters have grown since the previous call.
 rsl_status RSL_CALL rsl_machine_stats(struct rsl_machine *machine, struct rsl_stats *out);
 
 // The state of the machine's consensus. Not part of the legacy API.
@@ -1019,7 +1035,7 @@ rsl_status RSL_CALL rsl_machine_engine_status(struct rsl_machine *machine, struc
 
 // The logs that a restart or a lagging member needs, oldest first. *count always gets their number. Not part of the legacy API.
 //
-// RSL_E_BUFFER_TOO_SMALL when cap is below that.
+// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count.
 rsl_status RSL_CALL rsl_machine_log_files(struct rsl_machine *machine,
                                           struct rsl_log_file *array,
                                           size_t cap,
@@ -1028,24 +1044,27 @@ rsl_status RSL_CALL rsl_machine_log_files(struct rsl_machine *machine,
 // The number of members.
 size_t RSL_CALL rsl_member_set_count(const struct rsl_member_set *set);
 
-// A member, as long as the set lives; NULL past the end.
-const struct rsl_node *RSL_CALL rsl_member_set_node(const struct rsl_member_set *set, size_t index);
+// Returns the member at index, or NULL if index is past the end. The pointer is valid as long as the set lives.
+const struct rsl_node *RSL_CALL rsl_member_set_node(const struct rsl_member_set *set,
+                                                    size_t index);
 
-// The cookie, as long as the set lives, and its length; NULL and 0 when there is none. len may be NULL.
-const void *RSL_CALL rsl_member_set_cookie(const struct rsl_member_set *set, uint32_t *len_or_null);
+// Returns the cookie and its length, or NULL and 0 if there is none. The pointer is valid as long as the set lives. len may be NULL.
+const void *RSL_CALL rsl_member_set_cookie(const struct rsl_member_set *set,
+                                           uint32_t *len_or_null);
 
 // Releases a set. NULL is allowed.
 void RSL_CALL rsl_member_set_free(struct rsl_member_set *set);
 
-// The metrics of all machines in the text format of Prometheus: copied, cut to fit, NUL-terminated. Returns the full length
-// without the NUL, which can grow from call to call. Waits at most a second for machines that are busy.
+// Copies the metrics of all machines into buffer, in the text format of Prometheus. The text is truncated to fit, and
+// NUL-terminated. Returns the full length without the NUL, which can grow from call to call. Waits at most a second for machines
+// that are busy.
 size_t RSL_CALL rsl_metrics(char *buffer,
                             size_t cap);
 
-// Serves GET /metrics, /healthz and /readyz over HTTP at `address`, such as 127.0.0.1:9464, until the next call; NULL ends it.
-// Port 0 chooses a free one; `port` gets it. There is no authentication.
+// Serves GET /metrics, /healthz and /readyz over HTTP at `address`, such as 127.0.0.1:9464, until the next call; NULL stops the server.
+// Port 0 chooses a free port, which is written to `port`. There is no authentication.
 //
-// RSL_E_IO when the address cannot be used: nothing is served then.
+// Errors: RSL_E_IO when the address cannot be used: nothing is served then.
 rsl_status RSL_CALL rsl_metrics_listen(const char *address_or_null,
                                        uint16_t *port_or_null);
 
@@ -1054,13 +1073,13 @@ rsl_status RSL_CALL rsl_metrics_listen(const char *address_or_null,
 rsl_win32 RSL_CALL rsl_reader_open(const char *path,
                                    struct rsl_reader **out);
 
-// Releases a reader that rsl_reader_open made; never one from load_state. NULL is allowed.
+// Releases a reader that rsl_reader_open made. Never pass a reader from load_state. NULL is allowed.
 void RSL_CALL rsl_reader_close(struct rsl_reader *reader);
 
-// Points *data at the next *got <= want bytes of state, in memory that the caller may change. Less than want comes where
-// a block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks:
-// pieces of about 4 MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0
-// and *data untouched. got may be NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
+// Points *data at the next *got <= want bytes of state, in memory that the caller may change. It returns fewer than want bytes where a
+// block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks: pieces of about 4
+// MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0 and *data untouched. got may be
+// NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
 rsl_win32 RSL_CALL rsl_reader_data_pointer(struct rsl_reader *reader,
                                            uint64_t want,
                                            const void **data,
@@ -1069,27 +1088,29 @@ rsl_win32 RSL_CALL rsl_reader_data_pointer(struct rsl_reader *reader,
 // Copies up to want bytes of state; otherwise as rsl_reader_data_pointer.
 rsl_win32 RSL_CALL rsl_reader_read(struct rsl_reader *reader, void *into, uint64_t want, uint64_t *got_or_null);
 
-// Moves on by count bytes and verifies the blocks passed; past the end it stops there with ERROR_HANDLE_EOF.
-rsl_win32 RSL_CALL rsl_reader_skip(struct rsl_reader *reader, uint64_t count);
+// Skips count bytes, and verifies the blocks that it passes. If count reaches past the end, it stops at the end with ERROR_HANDLE_EOF.
+rsl_win32 RSL_CALL rsl_reader_skip(struct rsl_reader *reader,
+                                   uint64_t count);
 
-// Moves to an offset of the state, 0 to its size; past that it moves to the end with ERROR_HANDLE_EOF.
-rsl_win32 RSL_CALL rsl_reader_seek(struct rsl_reader *reader, uint64_t offset);
+// Moves to an offset between 0 and the size of the state. For a larger offset, it moves to the end and returns ERROR_HANDLE_EOF.
+rsl_win32 RSL_CALL rsl_reader_seek(struct rsl_reader *reader,
+                                   uint64_t offset);
 
-// Where the next read starts, in bytes of state.
+// The offset of the next read, in bytes from the start of the application's state.
 uint64_t RSL_CALL rsl_reader_tell(const struct rsl_reader *reader);
 
-// Bytes of state.
+// The size of the state in bytes.
 uint64_t RSL_CALL rsl_reader_size(const struct rsl_reader *reader);
 
-// The last decree in the state. Inside load_state, rsl_machine_current_sequence differs from it when a state on disk is copied. Since
-// ABI 1.10.
+// The last decree that the reader's state includes. While load_state loads a copied state on disk, rsl_machine_current_sequence
+// returns a different decree. Since ABI 1.10.
 uint64_t RSL_CALL rsl_reader_sequence(const struct rsl_reader *reader);
 
-// The path of the file, as long as the reader lives.
+// The path of the file. The pointer is valid as long as the reader lives.
 const char *RSL_CALL rsl_reader_path(const struct rsl_reader *reader);
 
-// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open: one made by
-// rsl_reader_open. The file is no checkpoint before rsl_writer_finish. Release it with rsl_writer_free.
+// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open. `like` must come from
+// rsl_reader_open. The file becomes a checkpoint only with rsl_writer_finish. Release it with rsl_writer_free.
 //
 // ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
 rsl_win32 RSL_CALL rsl_writer_create_like(struct rsl_reader *like,
@@ -1101,26 +1122,28 @@ rsl_win32 RSL_CALL rsl_writer_write(struct rsl_writer *writer,
                                     const void *data,
                                     uint64_t len);
 
-// Nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if any.
+// Declares that nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if
+// any.
 rsl_win32 RSL_CALL rsl_writer_close(struct rsl_writer *writer);
 
-// Makes the checkpoint fail as an error of a write does: no file appears. For an application that cannot write all its state.
+// Makes the checkpoint fail as if a write had failed, so no file appears. Call this if the application cannot write its whole
+// state.
 rsl_win32 RSL_CALL rsl_writer_abandon(struct rsl_writer *writer);
 
-// Completes a file of rsl_writer_create_like: from now on it is a checkpoint. path is the one it was created with. After
-// an error the file is gone.
+// Completes a file that rsl_writer_create_like has created, which makes the file a checkpoint. path must be the same as in that
+// call. After an error the file is gone.
 rsl_win32 RSL_CALL rsl_writer_finish(struct rsl_writer *writer,
                                      const char *path);
 
-// Releases a writer of rsl_writer_create_like; never one from try_save_state. Without rsl_writer_finish its file is
-// deleted. NULL is allowed.
+// Releases a writer of rsl_writer_create_like. Never pass a writer from try_save_state. Without rsl_writer_finish its file is deleted.
+// NULL is allowed.
 void RSL_CALL rsl_writer_free(struct rsl_writer *writer);
 
 // Writes `<dir>/<last_seq>.codex`, the checkpoint of a replica that has executed last_seq > 0 in the configuration
 // configuration_number. Members are ignored in versions 1 and 2, and may be NULL there. Calls save once, on this thread. The file appears
 // when it is complete.
 //
-// RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
+// Errors: RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
 rsl_status RSL_CALL rsl_checkpoint_save(const char *dir,
                                         int32_t version,
                                         uint64_t last_seq,
@@ -1129,34 +1152,35 @@ rsl_status RSL_CALL rsl_checkpoint_save(const char *dir,
                                         rsl_save_fn save,
                                         void *ctx);
 
-// Replaces the members in a checkpoint file; its state stays. version_or_0: 0 keeps the protocol version, which must be
-// at least 3; 3 and 4 set it. The file is replaced when its successor is complete.
+// Replaces the members in a checkpoint file; its state stays. version_or_0: 0 keeps the protocol version, which must be at least 3; 3 and
+// 4 set it. The file is replaced only when the new file is complete.
 //
-// RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
+// Errors: RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
 rsl_status RSL_CALL rsl_checkpoint_set_members(const char *path,
                                                int32_t version_or_0,
                                                const struct rsl_member_view *members);
 
 // The members in a checkpoint file, with their cookie. Release the set with rsl_member_set_free.
 //
-// RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for one older than version 3.
-rsl_status RSL_CALL rsl_checkpoint_get_members(const char *path, struct rsl_member_set **out);
+// Errors: RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for a checkpoint older than version 3.
+rsl_status RSL_CALL rsl_checkpoint_get_members(const char *path,
+                                               struct rsl_member_set **out);
 
-// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at.
-// ERROR_INVALID_PARAMETER for NULL or nothing, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when
-// the buffer has only the beginning of the path.
+// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at. ERROR_INVALID_PARAMETER
+// for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when the buffer has only the
+// beginning of the path.
 rsl_win32 RSL_CALL rsl_checkpoint_latest(const char *dir,
                                          char *buffer,
                                          size_t cap);
 
-// Lets a replica vote that waits because its directory is empty or has lost something, as `rsl vouch` does. dir holds its logs: by
-// default the sub-directory of working_dir that is named like the member id. The replica may be running. It learns what the members
-// that answer have, and then votes.
+// Allows a replica to vote although its directory is empty or has lost data, as `rsl vouch` does. dir holds its logs: by default the
+// sub-directory of working_dir that is named like the member id. The replica may be running. It catches up from the members that answer,
+// and then votes.
 //
-// That is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
+// Vouching is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
 // members must not return with their directories. So call it on an operator's command, never at every start.
 //
-// RSL_E_STATE when the directory does not wait, RSL_E_IO. Since ABI 1.12.
+// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO. Since ABI 1.12.
 rsl_status RSL_CALL rsl_vouch(const char *dir);
 
 #ifdef __cplusplus

@@ -38,7 +38,7 @@
 // The command is too large, its key or retention is invalid, or an operator has had it skipped.
 #define RSL_OUTCOME_INVALID 4
 
-// The command needs a version, or its key a release, that not all members have yet.
+// Some member lacks the service version that the command needs, or runs a library release that does not support idempotency keys.
 #define RSL_OUTCOME_TOO_EARLY 5
 
 // The replica has ended, or is being stopped.
@@ -53,13 +53,13 @@
 // The request was applied before, and its answer cannot be repeated.
 #define RSL_OUTCOME_ANSWER_LOST 9
 
-// The set has forgotten the client. Its next request needs a higher number than that of the outcome.
+// The set has forgotten the client. Its next request needs a higher number than the number in the outcome.
 #define RSL_OUTCOME_FORGOTTEN 10
 
 // The state could not be brought up to date in time.
 #define RSL_OUTCOME_TIMED_OUT 11
 
-// The member has the commands of a stream only from the position of the outcome on.
+// The stream has fallen behind: the oldest command that the member still has is at the position in the outcome.
 #define RSL_OUTCOME_FELL_BEHIND 12
 
 // Any other failure. The text gives the reason.
@@ -68,31 +68,33 @@
 // The number or the key of this request was used for another command. Since ABI 1.15.
 #define RSL_OUTCOME_OTHER_COMMAND 14
 
-// The set has no room for another idempotency key until earlier ones end. Since ABI 1.16.
+// The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
 #define RSL_OUTCOME_KEYS_FULL 15
 
 // rsl_cancel_wait has ended the wait. Since ABI 1.17.
 #define RSL_OUTCOME_CANCELLED 100
 
-// Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
+// Flag of a write: the fields client and number identify the request, and the command is applied once however often it is repeated.
 #define RSL_WRITE_ONCE 1
 
-// Flag of a write: only a leader takes it, and it has no time limit.
+// Flag of a write: only the leader accepts the write, and the write has no time limit.
 #define RSL_WRITE_AT_LEADER 2
 
-// Flag of a write, without any other: the command is applied once within the retention of its key. Since ABI 1.16.
+// Flag of a write: the command is applied only once for as long as the set retains its idempotency key. Do not combine it with
+// other flags. Since ABI 1.16.
 #define RSL_WRITE_KEY 4
 
-// A second state may be made, loaded and destroyed to prove a checkpoint. Without snapshot, no command is applied meanwhile.
+// The library may create, load and destroy a second state to verify a checkpoint. If the application has no snapshot callback, no
+// command is applied during the verification.
 #define RSL_STATES_MAY_SHARE 1
 
-// The same, and the states have nothing in common, so commands are always applied meanwhile.
+// Like RSL_STATES_MAY_SHARE, but the states share no data, so commands are always applied while a checkpoint is verified.
 #define RSL_STATES_SEPARATE 2
 
 // Level of a log entry: details.
 #define RSL_ENTRY_DEBUG 1
 
-// Level of a log entry: the usual course.
+// Level of a log entry: normal operation.
 #define RSL_ENTRY_INFO 2
 
 // Level of a log entry: a warning.
@@ -113,25 +115,26 @@
 // The replica has ended or is stuck, and needs a restart.
 #define RSL_HEALTH_FAILS 2
 
-// Has the bytes that a callback reads. It is valid until that returns, for one thread at a time.
+// Supplies the bytes that a callback reads. It is valid until the callback returns, for one thread at a time.
 typedef struct rsl_input rsl_input;
 
-// Takes the bytes that a callback writes. It is valid until that returns, for one thread at a time.
+// Takes the bytes that a callback writes. It is valid until the callback returns, for one thread at a time.
 typedef struct rsl_output rsl_output;
 
 // One member of a set.
 typedef struct rsl_replica rsl_replica;
 
-// Members in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are their ids. Its
-// functions block, for a minute at most in each step, and no callback may call them. A step that stops members
-// waits for all other steps, so one that needs it to end first must use a handle of a member. RSL_E_FAILED means that the test has failed.
+// A test set, whose members run in this process, on loopback and in a temporary directory. They are numbered from 0, and those
+// numbers are their ids. The set's functions block, for a minute at most in each step, and no callback may call them. A function
+// that stops members first waits for all other calls on the set. So if a call can finish only after members are stopped, make it
+// on the handle of a member, not on the set. RSL_E_FAILED means that the test has failed.
 typedef struct rsl_test_set rsl_test_set;
 
 // The place of a command in the history of a set. It is written DECREE.INDEX.
 typedef struct rsl_position {
-  // The log entry.
+  // The decree of the log entry that contains the command.
   uint64_t decree;
-  // The place in that entry, from 0.
+  // The index of the command within its log entry, counted from 0.
   uint32_t index;
 } rsl_position;
 
@@ -143,29 +146,30 @@ typedef struct rsl_applying {
   uint32_t version;
   // The place of the command in the history.
   struct rsl_position position;
-  // The time of its batch, as in rsl_command.
+  // The time of the command's batch, as in rsl_command.
   uint64_t time_us;
 } rsl_applying;
 
-// A command that is applied, or was.
+// A command that is being applied, or has been applied.
 typedef struct rsl_command {
-  // Its bytes. In a stream, NULL means that the application got only the time.
+  // The bytes of the command. In a stream, NULL means that only the time advanced, and the application got no command.
   const uint8_t *bytes;
-  // Their number.
+  // The number of bytes.
   size_t len;
-  // Its place in the history.
+  // The position of the command in the log.
   struct rsl_position position;
-  // The time of its batch, in microseconds since 1970. It advances with each command only for an application that keeps time.
+  // The time of the command's batch, in microseconds since 1970. It advances with each command only for an application that
+  // keeps time.
   uint64_t time_us;
 } rsl_command;
 
 // A value that a state on disk keeps for the library.
 typedef struct rsl_note {
-  // It replaces an earlier note with this key.
+  // The key. The note replaces an earlier note with the same key.
   uint32_t key;
   // The value.
   const uint8_t *bytes;
-  // Its length.
+  // The number of bytes.
   size_t len;
 } rsl_note;
 
@@ -173,8 +177,8 @@ typedef struct rsl_note {
 // needs begin, rollback, sync, note and snapshot. Every other callback may be NULL.
 //
 // A callback that returns a number returns 0, or the result of rsl_callback_failed. A failure of create, use_version, advance, alarm,
-// apply, begin, commit, sync or note ends this member. Those that take a const state may run beside each other and beside reads;
-// all others have the state to themselves.
+// apply, begin, commit, sync or note ends this member. Callbacks that take a const state may run concurrently with each other and with
+// reads; all others have the state to themselves.
 typedef struct rsl_application {
   // sizeof(rsl_application).
   uint32_t struct_size;
@@ -182,108 +186,115 @@ typedef struct rsl_application {
   uint32_t version;
   // Passed to create, log and release.
   void *ctx;
-  // The last callback. It is called once for each start that got this struct, also for one that fails, unless it gives RSL_E_ABI.
+  // The last callback. The library calls it once each time this struct is passed to a start function, even if the start fails.
+  // The exception is a start that returns RSL_E_ABI.
   void (RSL_CALL *release)(void *ctx);
   // Takes a log entry, on any thread, and must return soon. It may not call a replica. If NULL, entries go to standard error.
   void (RSL_CALL *log)(void *ctx, int32_t level, const char *text);
   // The lowest RSL_ENTRY level that is logged. 0 means warnings.
   int32_t log_level;
-  // Makes an empty state in memory, which happens before each load; store is NULL then. Or opens the state on disk that is in the
-  // directory store, which exists.
+  // Creates a state. For a state in memory, the argument store is NULL, and the callback creates an empty state; it is called
+  // before each load. For a state on disk, the callback opens the state in the existing directory that store names.
   int32_t (RSL_CALL *create)(void *ctx, const char *store, void **state);
   // Frees a state, after all its snapshots. It may run on any thread.
   void (RSL_CALL *destroy)(void *state);
-  // Applies a command, and writes its answer. The state and the command alone must decide both. An invalid command needs an answer
-  // that says so, because a failure ends every member.
+  // Applies a command, and writes its answer. The new state and the answer must depend only on the old state and the command. An invalid
+  // command needs an answer that says so, because a failure ends every member.
   int32_t (RSL_CALL *apply)(void *state, const struct rsl_command *command, struct rsl_output *answer);
   // Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
   int32_t (RSL_CALL *save)(const void *state, struct rsl_output *into);
-  // Reads what was saved: into a state in memory that was just created, or in place of a state on disk, whose notes it leaves alone.
+  // Loads a saved state. A state in memory is newly created before this call. A state on disk must replace its data, but keep
+  // its rsl_note values unchanged.
   int32_t (RSL_CALL *load)(void *state, struct rsl_input *from);
-  // Hands out the present state, to be written on another thread while commands are applied.
+  // Creates a snapshot of the current state, which another thread saves while further commands are applied.
   int32_t (RSL_CALL *snapshot)(const void *state, void **snapshot);
-  // Writes a snapshot as save would have, once at most.
+  // Writes a snapshot in the same format as save. It is called at most once for each snapshot.
   int32_t (RSL_CALL *save_snapshot)(void *snapshot, struct rsl_output *into);
   // Frees a snapshot, on any thread.
   void (RSL_CALL *destroy_snapshot)(void *snapshot);
-  // Tells the version of the set: after a load, and before each batch of commands.
+  // Receives the version of the set: after a load, and before each batch of commands.
   int32_t (RSL_CALL *use_version)(void *state, uint32_t version);
-  // Tells the time of the commands that follow, of which there may be none. A state in memory keeps time only if it has this.
+  // Receives the time of the set, which applies to any commands that follow. For a state in memory, time is kept only if this
+  // callback is set.
   int32_t (RSL_CALL *advance)(void *state, uint64_t time_us);
-  // Sets when advance should be called next at the latest, or leaves UINT64_MAX. It is asked after each batch.
+  // Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
+  // calls this after each batch.
   int32_t (RSL_CALL *alarm)(void *state, uint64_t *time_us);
-  // Sets a hash of the state, which the members compare. A failure leaves this digest out.
+  // Sets a hash of the state, which the members compare. If the callback fails, this digest is skipped.
   int32_t (RSL_CALL *digest)(const void *state, uint64_t *digest);
   // Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
   int32_t (RSL_CALL *begin)(void *state);
-  // Stores these notes in the transaction, and ends it. It need not be durable, but a crash keeps or loses it as a whole.
+  // Stores these rsl_note values in the transaction, and commits the transaction. The transaction need not be durable, but a
+  // crash keeps or loses it as a whole.
   int32_t (RSL_CALL *commit)(void *state, const struct rsl_note *notes, size_t count);
-  // Gives up the transaction, after a failure in it or of commit.
+  // Rolls the transaction back, after commit or another callback in the transaction has failed.
   void (RSL_CALL *rollback)(void *state);
-  // Stores these notes, of which there may be none, and makes everything durable.
+  // Stores these rsl_note values, if any, and makes the whole state durable.
   int32_t (RSL_CALL *sync)(void *state, const struct rsl_note *notes, size_t count);
-  // Writes the note with this key, or nothing if there is none. No note is empty.
+  // Writes the value of the stored rsl_note with this key, or nothing if there is no such note. A stored value is never empty.
   int32_t (RSL_CALL *note)(const void *state, uint32_t key, struct rsl_output *into);
-  // An RSL_STATES code. With 0, checkpoints of a state in memory get no proof. Since ABI 1.15.
+  // An RSL_STATES code. With 0, checkpoints of a state in memory are not verified by loading them. Since ABI 1.15.
   uint64_t states;
-  // For the state helpers of the C++ and .NET layers: which of their ways to compute a digest this is. Otherwise 0. Since ABI 1.18.
+  // For the state helpers of the C++ and .NET layers: identifies the method by which they compute the digest. Otherwise 0.
+  // Since ABI 1.18.
   uint32_t digest_scheme;
-  // Not 0 if equal commands may have their bytes in another order, as those with a hash set do. The check that a repeat has the
-  // same command then ignores that order. Commands in JSON do not need it. Since ABI 1.18.
+  // Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
+  // then ignores the order when it checks that a repeated request has the same command. JSON commands do not need this.
+  // Since ABI 1.18.
   uint32_t has_unordered_commands;
 } rsl_application;
 
-// A setting. Letter case, - and _ in its name do not count. docs/SETTINGS.md lists the names.
+// A setting. Letter case, hyphens and underscores in its name are ignored. docs/SETTINGS.md lists the names.
 typedef struct rsl_setting {
-  // Such as "election_delay".
+  // The name of the setting, such as "election_delay".
   const char *name;
-  // Such as "3 s".
+  // The value of the setting, such as "3 s".
   const char *value;
 } rsl_setting;
 
-// What a replica does.
+// The role and the progress of a replica.
 typedef struct rsl_replica_progress {
   // sizeof(rsl_replica_progress).
   uint32_t struct_size;
   // The version of the set, as far as this member has applied the log.
   uint32_t version;
-  // 1 if it leads the set.
+  // 1 if this member leads the set.
   int32_t is_leader;
-  // 1 if it has ended.
+  // 1 if the replica has ended.
   int32_t has_ended;
   // The last applied decree.
   uint64_t applied;
-  // How often a state was loaded.
+  // The number of times that the replica has loaded a state.
   uint64_t run;
 } rsl_replica_progress;
 
 // A member of the set.
 typedef struct rsl_replica_member {
-  // Its id.
+  // The id of the member.
   const char *id;
-  // Where clients reach it, or an empty text.
+  // The address at which clients reach this member, or an empty string.
   const char *client_address;
-  // 1 if it has a vote.
+  // 1 if it is a voting member.
   int32_t is_voting;
-  // 1 if it leads, as far as this member knows.
+  // 1 if this member is the leader, as far as the queried replica knows.
   int32_t is_leader;
 } rsl_replica_member;
 
-// Takes one member.
+// A callback that receives the description of one member.
 typedef void (RSL_CALL *rsl_member_fn)(void *ctx, const struct rsl_replica_member *member);
 
-// Takes an RSL_HEALTH code, and the reason unless the replica is ready.
+// Receives an RSL_HEALTH code and, if the replica is not ready, the reason.
 typedef void (RSL_CALL *rsl_health_fn)(void *ctx, int32_t health, const char *why);
 
 // Some bytes.
 typedef struct rsl_slice {
-  // The first one.
+  // Points to the first byte.
   const uint8_t *bytes;
-  // Their number.
+  // The number of bytes.
   size_t len;
 } rsl_slice;
 
-// A write.
+// The command and the options of a write.
 typedef struct rsl_write {
   // sizeof(rsl_write).
   uint32_t struct_size;
@@ -291,82 +302,86 @@ typedef struct rsl_write {
   uint32_t flags;
   // The bytes of the command.
   const uint8_t *bytes;
-  // Their number.
+  // The number of bytes.
   size_t len;
-  // With RSL_WRITE_ONCE: the client, which has one request at a time.
+  // With RSL_WRITE_ONCE: the id of the client. A client may have only one request in progress at a time.
   uint64_t client;
-  // With RSL_WRITE_ONCE: higher for each new request of the client.
+  // With RSL_WRITE_ONCE: the request number, which must rise with each new request of the client.
   uint64_t number;
-  // How long it waits for a leader and its answer. 0 means 30 s.
+  // How long the write waits for a leader and for the answer. 0 means 30 s.
   uint32_t timeout_ms;
   // The version of the set that the command needs.
   uint32_t required_version;
   // With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
   struct rsl_slice key;
-  // With RSL_WRITE_KEY: for how long a repeat gets the first answer. Since ABI 1.16.
+  // With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI 1.16.
   uint64_t retention_ms;
 } rsl_write;
 
-// How a call has ended. No text is NULL.
+// How a call has ended. None of the strings is ever NULL.
 typedef struct rsl_outcome {
   // An RSL_OUTCOME code.
   int32_t code;
   // 1 if the call has failed and certainly had no effect, so that a repeat is harmless.
   int32_t is_not_executed;
-  // Why it has failed. For a checkpoint, its file.
+  // Why the call has failed. After a successful checkpoint, the path of its file.
   const char *text;
   // The answer to a write.
   const uint8_t *answer;
-  // Its length.
+  // The length of the answer in bytes.
   size_t answer_len;
   // The commands of a stream.
   const struct rsl_command *commands;
-  // Their number.
+  // The number of commands.
   size_t command_count;
-  // Of a read or a stream: the position from which a stream continues.
+  // After a read or a stream: the position from which a stream continues.
   struct rsl_position position;
-  // With RSL_OUTCOME_FORGOTTEN: the number to exceed.
+  // With RSL_OUTCOME_FORGOTTEN: the number that the client's next request must exceed.
   uint64_t number;
   // After a failed write or a change of the leader: the member that leads, or an empty text.
   const char *leader;
-  // Where clients reach that member, or an empty text.
+  // Where clients reach the leader, or an empty text.
   const char *leader_address;
-  // The answers to many writes, or to the commands of a stream. One that has no encoded form has NULL for its bytes. Since ABI 1.16.
+  // The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that has no encoded form
+  // has NULL for its bytes. Since ABI 1.16.
   const struct rsl_slice *answers;
-  // Their number.
+  // The number of answers.
   size_t answer_count;
-  // Of rsl_replica_progress_changed, and otherwise NULL. Since ABI 1.16.
+  // The result of rsl_replica_progress_changed, or NULL for other calls. Since ABI 1.16.
   const struct rsl_replica_progress *progress;
-  // For each command of a stream: the position from which a subscription continues after it. Since ABI 1.19.
+  // For each command of a stream: the position to pass to a subscription in order to continue after that command.
+  // Since ABI 1.19.
   const struct rsl_position *next_positions;
 } rsl_outcome;
 
-// Completes a call.
+// The callback that receives the outcome of a call.
 typedef void (RSL_CALL *rsl_done_fn)(void *ctx, const struct rsl_outcome *outcome);
 
 // Reads a state, and must not change it. No command is applied meanwhile.
 typedef void (RSL_CALL *rsl_read_fn)(void *ctx, const void *state);
 
-// What is restored.
+// The backup, and optionally the logs, from which a member is restored.
 typedef struct rsl_restore {
   // sizeof(rsl_restore).
   uint32_t struct_size;
   // The file of the backup.
   const char *backup;
-  // NULL, or any text that tells this set from an earlier one of the same backup. It is the same for all members.
+  // NULL, or any text that distinguishes this set from an earlier set that was restored from the same backup. It is the same for all
+  // members.
   const char *token;
-  // NULL, or the member directory of an old member. Its commands after the backup are restored, too.
+  // NULL, or the directory of a member of the old set. The commands that its logs hold after the backup are restored too.
   const char *logs;
-  // With logs: the first command that is left out, unless its decree is 0.
+  // If the field logs is set: only commands before this position are restored. A decree of 0 means no limit.
   struct rsl_position until_position;
-  // With logs: the first time that is left out, in microseconds since 1970, unless it is 0.
+  // If the field logs is set: only commands before this time are restored. It is in microseconds since 1970, and 0 means no
+  // limit.
   uint64_t until_time_us;
 } rsl_restore;
 
-// Writes a text that shows all of a state, in a fixed order.
+// Writes the whole state as text, in a deterministic order.
 typedef int32_t (RSL_CALL *rsl_view_fn)(void *ctx, const void *state, struct rsl_output *into);
 
-// Writes a command for a random number, and may set the version that it needs.
+// Generates a test command from a random number, and writes it. The callback may also set the version that the command needs.
 typedef int32_t (RSL_CALL *rsl_draw_fn)(void *ctx, uint64_t random, struct rsl_output *into, uint32_t *required_version);
 
 // A start, a restore or a step of a test has failed.
@@ -376,28 +391,31 @@ typedef int32_t (RSL_CALL *rsl_draw_fn)(void *ctx, uint64_t random, struct rsl_o
 extern "C" {
 #endif // __cplusplus
 
-// Notes why the callback fails that runs on this thread. Returns what that callback should return.
+// Records why the callback that is running on this thread has failed. Returns the value that the callback should return.
 int32_t RSL_CALL rsl_callback_failed(const char *why);
 
-// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. It needs none if the set has applied
-// it before, or if the service declares versions. Since ABI 1.15.
+// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. The check is unnecessary if the set
+// has applied the command before, or if the service declares versions. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
 
 // Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
 rsl_status RSL_CALL rsl_get_applying(struct rsl_applying *applying);
 
-// Writes all of these bytes. After RSL_E_IO the callback should give up: it has failed in any case.
-rsl_status RSL_CALL rsl_output_write(struct rsl_output *output, const void *bytes, size_t len);
+// Writes all of these bytes. After RSL_E_IO the callback should return, because it counts as failed whatever it returns.
+rsl_status RSL_CALL rsl_output_write(struct rsl_output *output,
+                                     const void *bytes,
+                                     size_t len);
 
-// Reads up to cap bytes, and sets count. Fewer bytes mean the end. After RSL_E_IO the callback should give up: it has failed in any
-// case.
+// Reads up to cap bytes, and sets count. A count below cap means that the input has ended. After RSL_E_IO the callback should
+// return, because it counts as failed whatever it returns.
 rsl_status RSL_CALL rsl_input_read(struct rsl_input *input,
                                    void *buffer,
                                    size_t cap,
                                    size_t *count);
 
-// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does not
-// wait for other members. docs/FFI.md lists the settings beyond those of docs/SETTINGS.md; the environment overrides the latter.
+// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does
+// not wait for other members. docs/SETTINGS.md lists the settings that the environment can override, and docs/FFI.md lists
+// further settings.
 //
 // RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
 rsl_status RSL_CALL rsl_replica_start(const struct rsl_application *application,
@@ -405,41 +423,41 @@ rsl_status RSL_CALL rsl_replica_start(const struct rsl_application *application,
                                       size_t count,
                                       struct rsl_replica **replica);
 
-// Ends the replica in order: writes that are under way get their answers, and a leader hands over. Every later call gives
-// RSL_E_STATE. It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it
-// returns at once, and all of that follows. Any thread may call it at any time, and more than once. For a member of a test set it
-// does nothing.
+// Ends the replica gracefully: writes that are under way get their answers, and a leader hands over. Every later call gives RSL_E_STATE.
+// It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it returns at once,
+// and these steps happen afterwards. Any thread may call it at any time, and more than once. For a member of a test set it does nothing.
 rsl_status RSL_CALL rsl_replica_stop(const struct rsl_replica *replica);
 
-// Stops the replica, and frees its handle. No other thread may use the handle any more, and no callback. NULL is ignored.
+// Stops the replica, and frees its handle. No other thread and no callback may use the handle any more. NULL is ignored.
 void RSL_CALL rsl_replica_free(struct rsl_replica *replica);
 
-// Fills in what the replica does, without waiting.
+// Fills in the replica's role and progress, without waiting.
 rsl_status RSL_CALL rsl_replica_get_progress(const struct rsl_replica *replica, struct rsl_replica_progress *progress);
 
-// Calls take for each member of the set, before it returns.
+// Calls the callback take once for each member of the set, and then returns.
 rsl_status RSL_CALL rsl_replica_get_members(const struct rsl_replica *replica, rsl_member_fn take, void *ctx);
 
-// Calls take with the health of the replica, before it returns. It waits a second at most.
+// Passes the health of the replica to the callback take, and then returns. The call waits a second at most.
 rsl_status RSL_CALL rsl_replica_get_health(const struct rsl_replica *replica, rsl_health_fn take, void *ctx);
 
-// Replicates a command, and completes with its answer when this member has applied it. Without flags it works at any member, waits
-// through elections, and is applied once at most. With RSL_WRITE_ONCE or RSL_WRITE_KEY it is also repeated while its outcome is unknown.
+// Replicates a command, and completes with its answer when this member has applied it. Without flags, the call works at any
+// member and waits through elections, and the command is applied at most once. With RSL_WRITE_ONCE or RSL_WRITE_KEY the library
+// also repeats the command while its outcome is unknown.
 //
-// The library cannot tell whether the application can read the command. One that apply fails at ends every member.
+// The library cannot tell whether the application can read the command. If apply fails for a command, every member ends.
 rsl_status RSL_CALL rsl_replica_write(const struct rsl_replica *replica,
                                       const struct rsl_write *write,
                                       rsl_done_fn done,
                                       void *ctx);
 
-// Sets the most bytes that the commands of one rsl_replica_write_many may count, each with its length plus 64. A caller that encodes
-// commands can stop as soon as they count more, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its length plus 64. A caller that
+// encodes commands can stop as soon as they exceed the limit, because the call then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
 rsl_status RSL_CALL rsl_replica_get_write_limit(const struct rsl_replica *replica,
                                                 uint64_t *bytes);
 
-// Replicates commands in this order at less cost, and completes with their answers. Only a leader takes them, and there is no time
-// limit. They are no transaction: after RSL_OUTCOME_UNKNOWN any number of the first ones may be applied. required_version is the
-// highest that one of them needs. Since ABI 1.16.
+// Replicates commands in this order at less cost than separate writes, and completes with their answers. Only a leader takes them, and
+// there is no time limit. They are not a transaction: after RSL_OUTCOME_UNKNOWN any prefix of the commands may be applied.
+// required_version is the highest version that any of them needs. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_write_many(const struct rsl_replica *replica,
                                            const struct rsl_slice *commands,
                                            size_t count,
@@ -447,23 +465,24 @@ rsl_status RSL_CALL rsl_replica_write_many(const struct rsl_replica *replica,
                                            rsl_done_fn done,
                                            void *ctx);
 
-// Calls read, once at most, with a state that contains every write that was answered before this call, at any member. Then it
-// completes, with the position from which a stream continues that state. Both callbacks get ctx, on the thread of the completions.
+// Calls read, once at most, with a state that contains every write that was answered before this call, at any member. The outcome
+// then holds the position at which a stream of the later commands starts. Both callbacks get ctx, and run on the completion
+// thread.
 rsl_status RSL_CALL rsl_replica_read(const struct rsl_replica *replica,
                                      rsl_read_fn read,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Like rsl_replica_read_local, for a state that has every write which was answered more than max_age_ms ago. It asks nobody, and returns
-// RSL_FAST_READ_STALE if this member has no state or has not been current within that age. The first call with an age below two seconds
-// may fail at a healthy member. Since ABI 1.19.
+// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms ago. The call contacts
+// no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has not been up to date within that time. The
+// first call with an age below two seconds may fail at a healthy member. Since ABI 1.19.
 rsl_status RSL_CALL rsl_replica_read_recent(const struct rsl_replica *replica,
                                             uint32_t max_age_ms,
                                             rsl_read_fn read,
                                             void *ctx);
 
-// Calls read with whatever state this member has, before it returns. That may be of any age, or the empty state of a member with a new
-// disk. It blocks while a batch is applied. No callback that has a state may call it.
+// Passes this member's current state to the callback read, and then returns. The state may be of any age, or the empty state of a
+// member with a new disk. The call blocks while a batch is applied. No callback that receives a state may call this function.
 rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica,
                                            rsl_read_fn read,
                                            void *ctx);
@@ -477,18 +496,19 @@ rsl_status RSL_CALL rsl_replica_ended(const struct rsl_replica *replica,
                                       rsl_done_fn done,
                                       void *ctx);
 
-// Completes with the next applied commands from a position on, their answers, and the position after them. After timeout_ms without a
-// command it completes with none. A member has its newest commands since it loaded its state; see the setting stream_memory. A
-// member that has not been current for read_timeout gives RSL_OUTCOME_TIMED_OUT.
+// Reads the applied commands that start at a position. The outcome holds the commands, their answers, and the next position. If
+// no command arrives within timeout_ms, the outcome holds no commands. A member keeps only the newest of the commands that it has
+// applied since it loaded its state; see the setting stream_memory. A member that has not been current for read_timeout gives
+// RSL_OUTCOME_TIMED_OUT.
 rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
                                      const struct rsl_position *from,
                                      uint32_t timeout_ms,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Like rsl_replica_next. Without a position, or if this member no longer has that command or the position is from before a recovery or a
-// restore, it works like rsl_replica_read instead. Give the position of each outcome to the next call, at any member. Its index also names
-// the history of the set. Since ABI 1.16.
+// Like rsl_replica_next, but falls back to rsl_replica_read in three cases: no position is given, this member no longer has the
+// command at the position, or the position is from before a recovery or a restore. Give the position of each outcome to the next
+// call, at any member. The index of such a position also identifies the history of the set. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           const struct rsl_position *from_or_null,
                                           uint32_t timeout_ms,
@@ -496,39 +516,40 @@ rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           rsl_done_fn done,
                                           void *ctx);
 
-// Completes when this member knows of another leader than the one with the id known. The outcome names it. An empty text, there and
-// here, means that there is an election. Since ABI 1.16.
+// Completes when the id of the leader, as this member sees it, differs from the argument known. The outcome names the new leader. An empty
+// id, in the argument or in the outcome, means that there is an election. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_leader_changed(const struct rsl_replica *replica,
                                                const char *known,
                                                rsl_done_fn done,
                                                void *ctx);
 
-// Completes with the progress of this member, as soon as that differs from known or the member has ended. Since ABI 1.16.
+// Completes with the progress of this member, as soon as the progress differs from the argument known, or the member has ended.
+// Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *replica,
                                                  const struct rsl_replica_progress *known,
                                                  rsl_done_fn done,
                                                  void *ctx);
 
-// The number for rsl_cancel_wait of the last call with an rsl_done_fn that this thread has begun. These calls have one:
+// Returns the number of this thread's last call that took an rsl_done_fn, for use with rsl_cancel_wait. These calls have a number:
 // rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. All others have an effect that cannot be
 // taken back, and give 0. Since ABI 1.17.
 uint64_t RSL_CALL rsl_last_wait(void);
 
-// Ends the wait with this number, and frees what it holds. Its done is still called once, with RSL_OUTCOME_CANCELLED unless another
-// outcome comes first. It never blocks or calls back. It ignores 0 and a wait that is over, even if its replica has been freed.
-// Since ABI 1.17.
+// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once,
+// with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never blocks or calls back. The number 0 is
+// ignored. So is the number of a completed call, even if its replica has been freed. Since ABI 1.17.
 void RSL_CALL rsl_cancel_wait(uint64_t wait);
 
-// Makes these the members, and completes when they are: ID@HOST:PORT,..., as in the setting members. New members were started with
-// the setting address, and vote only when they are up to date. Call it at any member. The set continues by itself after a fail-over.
-// Since 1.14.
+// Changes the members of the set, and completes when the change has finished. members is a list ID@HOST:PORT,..., as in the setting
+// members. New members must have been started with the setting address, and vote only when they are up to date. Call it at any member. The
+// set continues the change by itself after a fail-over. Since 1.14.
 rsl_status RSL_CALL rsl_replica_set_members(const struct rsl_replica *replica,
                                             const char *members,
                                             rsl_done_fn done,
                                             void *ctx);
 
-// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it gets its
-// vote then. Another call continues where one has ended.
+// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it then becomes a
+// voting member. A repeated call continues where the earlier call stopped.
 rsl_status RSL_CALL rsl_replica_add_member(const struct rsl_replica *replica,
                                            const char *id,
                                            const char *address,
@@ -536,44 +557,47 @@ rsl_status RSL_CALL rsl_replica_add_member(const struct rsl_replica *replica,
                                            rsl_done_fn done,
                                            void *ctx);
 
-// Gives a member its vote, as soon as it is up to date.
+// Makes a member a voting member, as soon as it is up to date.
 rsl_status RSL_CALL rsl_replica_promote_member(const struct rsl_replica *replica,
                                                const char *id,
                                                rsl_done_fn done,
                                                void *ctx);
 
-// Removes a member. A leader hands over first.
+// Removes a member. If that member is the leader, it first hands over the leadership.
 rsl_status RSL_CALL rsl_replica_remove_member(const struct rsl_replica *replica,
                                               const char *id,
                                               rsl_done_fn done,
                                               void *ctx);
 
-// Ends an unfinished change of the members, and completes when the set has the members from before it. It fails if no change is
+// Cancels an unfinished change of the members, and completes when the set has its previous members again. It fails if no change is
 // unfinished. Since ABI 1.17.
 rsl_status RSL_CALL rsl_replica_cancel_member_change(const struct rsl_replica *replica,
                                                      rsl_done_fn done,
                                                      void *ctx);
 
-// With NULL, gives up the leadership of this member, if it leads and another one can take over. With an id, hands the leadership to
-// that member; call it on the leader or on that member. It fails unless that member leads within ten seconds.
+// If the id is NULL, this member gives up the leadership, provided that it leads and another member can take over. Otherwise the
+// leadership goes to the member with that id; make the call on the leader or on that member. The call fails unless that member
+// leads within ten seconds.
 rsl_status RSL_CALL rsl_replica_transfer_leadership(const struct rsl_replica *replica,
                                                     const char *id_or_null,
                                                     rsl_done_fn done,
                                                     void *ctx);
 
-// Takes a checkpoint, and completes with its file as the text. Only the leader can do this.
-rsl_status RSL_CALL rsl_replica_checkpoint(const struct rsl_replica *replica, rsl_done_fn done, void *ctx);
+// Takes a checkpoint, and completes with the checkpoint's path as the text of the outcome. Only the leader can do this.
+rsl_status RSL_CALL rsl_replica_checkpoint(const struct rsl_replica *replica,
+                                           rsl_done_fn done,
+                                           void *ctx);
 
-// Writes a backup to a file. An earlier one there is replaced only when the new one is complete and durable. For a state in memory
-// only the leader can do this.
+// Writes a backup to a file. An earlier backup in that file is replaced only when the new one is complete and durable. For a state in
+// memory only the leader can do this.
 rsl_status RSL_CALL rsl_replica_backup(const struct rsl_replica *replica,
                                        const char *file,
                                        rsl_done_fn done,
                                        void *ctx);
 
 // Makes the directory of a member of a new set from a backup, and blocks meanwhile. The settings are those with which the member then
-// starts. Every member is made from the same backup. With logs it sets cut to the first position that is left out, which has to be
-// the same for all members.
+// starts. Every member is made from the same backup. If restore names logs, the call sets cut to the first position that is left out,
+// which has to be the same for all members.
 rsl_status RSL_CALL rsl_replica_restore(const struct rsl_restore *restore,
                                         const struct rsl_setting *settings,
                                         size_t count,
@@ -591,23 +615,23 @@ rsl_status RSL_CALL rsl_test_set_start(const struct rsl_application *application
 // handles of its members stay valid. NULL is ignored.
 void RSL_CALL rsl_test_set_free(struct rsl_test_set *set);
 
-// Sets replica to a new handle of a member, which rsl_replica_free releases. It follows the member through restarts, and gives
-// RSL_E_STATE while that is stopped. Callbacks may call this.
+// Sets replica to a new handle of a member, which rsl_replica_free releases. The handle stays valid when the member restarts, and
+// gives RSL_E_STATE while the member is stopped. Callbacks may call this.
 rsl_status RSL_CALL rsl_test_set_member(const struct rsl_test_set *set,
                                         uint32_t member,
                                         struct rsl_replica **replica);
 
-// Waits until a member leads that is not cut off from the majority, and sets member.
+// Waits for a leader that is not cut off from the majority, and writes its number to member.
 rsl_status RSL_CALL rsl_test_set_leader(const struct rsl_test_set *set, uint32_t *member);
 
-// Applies a command exactly once, through any election. It calls done with the answer before it returns RSL_OK. Of the write, only
-// the bytes and the required version count.
+// Applies a command exactly once, even if elections occur meanwhile. It calls done with the answer before it returns RSL_OK. Only
+// the bytes and the required version of write are used.
 rsl_status RSL_CALL rsl_test_set_write(const struct rsl_test_set *set,
                                        const struct rsl_write *write,
                                        rsl_done_fn done,
                                        void *ctx);
 
-// Ends a member without a handover, if it runs.
+// Stops a member, if it is running, without a handover of the leadership.
 rsl_status RSL_CALL rsl_test_set_stop(const struct rsl_test_set *set, uint32_t member);
 
 // Stops a member, and starts it on its files.
@@ -616,19 +640,20 @@ rsl_status RSL_CALL rsl_test_set_restart(const struct rsl_test_set *set, uint32_
 // Restarts a member without any of its files.
 rsl_status RSL_CALL rsl_test_set_wipe(const struct rsl_test_set *set, uint32_t member);
 
-// Separates these members from all others, in place of an earlier partition. Without members it ends the partition.
+// Cuts these members off from all others, and replaces any earlier partition. An empty list ends the partition.
 rsl_status RSL_CALL rsl_test_set_partition(const struct rsl_test_set *set,
                                            const uint32_t *members,
                                            size_t count);
 
-// Waits until the members are up to date that run and are not cut off, and fails unless view writes the same for all. It calls view
+// Waits until all running members that are not cut off are up to date, and fails unless view writes the same text for each. It calls view
 // on this thread.
 rsl_status RSL_CALL rsl_test_set_same_state(const struct rsl_test_set *set,
                                             rsl_view_fn view,
                                             void *ctx);
 
-// Checks each clause of the application's contract, and then runs the set through so many random faults. RSL_E_FAILED names the first
-// broken clause. It needs three members, whose handles give RSL_E_STATE meanwhile. It calls draw and view on this thread.
+// Checks each clause of the application's contract, and then runs the set through the given number of random faults. RSL_E_FAILED
+// names the first broken clause. The set needs three members, whose handles give RSL_E_STATE meanwhile. The function calls draw
+// and view on this thread.
 rsl_status RSL_CALL rsl_test_set_shake(const struct rsl_test_set *set,
                                        uint64_t seed,
                                        uint32_t faults,
@@ -644,8 +669,8 @@ rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
                                                 rsl_draw_fn draw,
                                                 void *ctx);
 
-// Checks that this build, in this process, loads the checkpoints and replays the commands of such a file with the same digests.
-// Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+// Checks that this build, in this process, loads the checkpoints and replays the commands of a file from rsl_test_set_record_history with
+// the same digests. Without a digest it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
 rsl_status RSL_CALL rsl_test_set_check_history(const struct rsl_test_set *set,
                                                const char *file);
 
