@@ -92,6 +92,7 @@ impl World<'_> {
             refused_loads,
             list: known.list.as_deref().filter(|_| is_listed),
             has_suffered: known.has_suffered,
+            is_twin: self.account.is_twin(node),
             has_lost_way_back: known.has_lost_way_back,
             soundness: known.soundness,
             now: self.now,

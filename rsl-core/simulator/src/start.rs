@@ -83,6 +83,8 @@ pub(super) struct Start<'a> {
     pub(super) list: Option<&'a MemberSet>,
     /// The directory has been damaged or has lost files at some time.
     pub(super) has_suffered: bool,
+    /// This is a second process with a member's id. A checkpoint that the first one has saved truly shows entries that this directory lacks.
+    pub(super) is_twin: bool,
     pub(super) has_lost_way_back: bool,
     pub(super) soundness: Soundness,
     pub(super) now: Instant,
@@ -317,7 +319,11 @@ impl Start<'_> {
             .is_ok_and(|free| free < u64::MAX)
         {
             let first = checkpoints.iter().rev().nth(1).copied();
-            files.retain(|(path, _)| decree(path) >= first);
+            let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
+            // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
+            let next = first.map(|first| first + 1);
+            let has_next = files.iter().any(|(path, _)| is_log(path) && decree(path) == next);
+            files.retain(|(path, _)| decree(path) >= if has_next && is_log(path) { next } else { first });
         }
         files
     }
@@ -367,7 +373,7 @@ impl Start<'_> {
             .notes
             .iter()
             .find(notices_loss)
-            .filter(|_| self.soundness == Soundness::Sound && !self.has_suffered)
+            .filter(|_| self.soundness == Soundness::Sound && !self.has_suffered && !self.is_twin)
         {
             return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
         }

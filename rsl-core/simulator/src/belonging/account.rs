@@ -154,6 +154,10 @@ pub(crate) struct Account {
 }
 
 impl Account {
+    pub(crate) fn is_twin(&self, host: usize) -> bool {
+        self.twin == Some(host)
+    }
+
     pub(crate) fn new(plan: &Plan) -> Account {
         Account {
             twin: None,
