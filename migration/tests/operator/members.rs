@@ -225,6 +225,8 @@ fn the_checkpoint_after_a_change_waits_for_a_primary() {
     let (other, named) = (1 - primary, set.dir(primary));
     let id = set.members[other].id.clone();
     rsl(&["member", "demote", text(&named), &id]).unwrap();
+    // The election after that change must be over before the members decline to lead.
+    set.write();
     let checkpoint = |set: &Set| newest_file(&set.dir(other), "codex");
     let before = checkpoint(&set);
     for place in [primary, other] {
