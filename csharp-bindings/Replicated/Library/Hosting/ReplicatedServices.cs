@@ -77,11 +77,6 @@ public static class ReplicatedServices
             {
                 settings["StopHost"] = null;
             }
-            // A variable overrides the configuration, as it does in the library.
-            if (Environment.GetEnvironmentVariable("RSL_STOP_HOST")?.Trim().ToUpperInvariant() is "FALSE" or "OFF" or "NO" or "0")
-            {
-                host = null;
-            }
             CancellationToken stopping = provider.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default;
             return new HostedMember<TState>(new(application(provider, settings)) { HostStopping = stopping }, settings, host);
         });
