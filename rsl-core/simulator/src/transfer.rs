@@ -115,6 +115,7 @@ pub(super) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec
 }
 
 fn votes(files: &Files, decree: Decree) -> Vec<u8> {
+    files.note_sending_votes(decree);
     let mut bytes = Vec::new();
     for segment in files.index().segments(decree) {
         let from = bytes.len();

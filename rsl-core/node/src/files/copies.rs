@@ -132,6 +132,9 @@ impl Files {
 
     /// Protects a checkpoint from deletion while it is sent, and for a while after an interrupted transfer.
     pub fn note_sending(&self, decree: Decree, news: Sending) {
+        if news != Sending::Begins {
+            self.note_sent_checkpoint(decree);
+        }
         let (mut lent, now) = (self.copies.lent.lock(), self.timer.elapsed());
         let (running, until) = lent.entry(decree).or_default();
         *running = if news == Sending::Begins { *running + 1 } else { running.saturating_sub(1) };

@@ -14,7 +14,7 @@ mod way_back;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -69,6 +69,7 @@ pub struct Files {
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
     way_back: Mutex<Option<way_back::WayBack>>,
+    has_sent_way_back: AtomicBool,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     /// The checkpoints in which the last check has found damage.
@@ -187,6 +188,7 @@ impl Files {
             history_beside: None,
             chain: Mutex::default(),
             way_back: Mutex::default(),
+            has_sent_way_back: AtomicBool::new(false),
             scrubbing: Mutex::default(),
             damaged_checkpoints: Mutex::default(),
             identity: Default::default(),

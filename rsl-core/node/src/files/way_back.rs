@@ -1,6 +1,8 @@
 //! Keeps the files needed to roll back an upgrade of the service: the last checkpoint that the earlier build can load,
 //! and the logs [V7-63].
 
+use std::sync::atomic::Ordering;
+
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::Decree;
@@ -59,6 +61,25 @@ impl Files {
         }
     }
 
+    /// Records that another member fetches the log from this decree on.
+    pub fn note_sending_votes(&self, from: Decree) {
+        if from < self.index.oldest() && self.offered().is_some() {
+            self.has_sent_way_back.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn note_sent_checkpoint(&self, decree: Decree) {
+        if self.way_back_checkpoint() == Some(decree) {
+            self.has_sent_way_back.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a file for a rollback was sent since the last call, so that the files have to be checked for damage. They are sent
+    /// unchecked, and no new checkpoint replaces them, so a member would fetch a damaged file again and again.
+    pub(crate) fn take_scrub_request(&self) -> bool {
+        self.has_sent_way_back.swap(false, Ordering::Relaxed)
+    }
+
     fn set_way_back(&self, checkpoint: Option<CheckpointInfo>) {
         if let Some(known) = &mut *self.way_back.lock() {
             known.checkpoint = checkpoint;
@@ -100,7 +121,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::files::{FileSettings, StoppedTimer, check_directory};
+    use crate::files::{FileSettings, Sending, StoppedTimer, check_directory};
     use crate::shared::{CallbackLock, NodeState, RequestQueue};
 
     /// The checkpoints that the builds of versions 1 and 2 have saved.
@@ -127,18 +148,25 @@ mod tests {
     }
 
     /// Starts a build on both checkpoints and one log, in a set of version 1.
-    fn start(mut build: Build) -> (MemDisk, Files) {
+    fn start(build: Build) -> (MemDisk, Files) {
+        start_on_logs(build, &[(0, 9)])
+    }
+
+    /// `logs` has the first and the last decree of each log.
+    fn start_on_logs(mut build: Build, logs: &[(u64, u64)]) -> (MemDisk, Files) {
         let (path, member, version) = (Path::new("/data"), MemberId::from_number(1), ProtocolVersion::V4);
         let disk = MemDisk::with_directory(path);
         let promised = Ballot::new(1, member);
         let vote = |decree: Decree| {
             Vote::new(Header::new(version, member, decree, 1, promised), &VoteContent::default()).unwrap()
         };
-        let mut log = Vec::new();
-        for decree in 0..10 {
-            Record::Vote(vote(Decree(decree))).append_to(&mut log).unwrap();
+        for &(first, last) in logs {
+            let mut log = Vec::new();
+            for decree in first..=last {
+                Record::Vote(vote(Decree(decree))).append_to(&mut log).unwrap();
+            }
+            disk.put(&path.join(format!("{first}.log")), &log);
         }
-        disk.put(&path.join("0.log"), &log);
         let directory = Directory::open(Arc::new(disk.clone()), path).unwrap();
         let node = Node {
             id: member,
@@ -223,6 +251,25 @@ mod tests {
         disk.put(&files.checkpoint_path(EARLIER), b"damaged");
         assert!(files.scrub(&|| true));
         assert_eq!(offered(&files), None);
+    }
+
+    /// [V7-63]
+    #[test]
+    fn the_files_for_a_rollback_are_checked_when_a_member_fetches_them() {
+        let (disk, files) = start_on_logs(Build(2), &[(0, 4), (5, 9)]);
+        files.index.trim(Decree(5));
+        disk.put(&files.directory.file(FileName::Log(Decree::ZERO)), b"damaged");
+        files.note_sending_votes(NEWER.next());
+        files.note_sending(NEWER, Sending::Done);
+        assert!(!files.take_scrub_request());
+        files.note_sending(EARLIER, Sending::Done);
+        assert!(files.take_scrub_request());
+        files.note_sending_votes(EARLIER.next());
+        assert!(files.take_scrub_request());
+        assert!(files.scrub(&|| true));
+        assert_eq!(offered(&files), None);
+        files.note_sending_votes(EARLIER.next());
+        assert!(!files.take_scrub_request());
     }
 
     /// [HARD-399]

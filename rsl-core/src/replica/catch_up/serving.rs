@@ -167,6 +167,7 @@ impl LearnSource for LearnFiles {
     }
 
     fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
+        self.files.note_sending_votes(decree);
         let places = self.files.index().places(decree);
         // If a file was deleted meanwhile, the stream ends, and the learner asks again [XFER-7].
         Box::new(places.map_while(|place| {
