@@ -21,6 +21,8 @@ use crate::wire::LogRange;
 const SAVE_RETRY: Duration = Duration::from_secs(60);
 /// A secondary gives up its turn to save a checkpoint when its execution has made no progress for this long outside of a save.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// A secondary also gives up its turn when a save has lasted this long, and twice as long as its last successful save. The save continues.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The randomization of the time until the first checkpoint, and until each later one, in percent [XFER-32].
 const FIRST_CHECKPOINT_PERCENT: u32 = 50;
 const NEXT_CHECKPOINT_PERCENT: u32 = 20;
@@ -67,6 +69,10 @@ pub(super) struct Checkpointing {
     is_aside: bool,
     /// The saves that the application is working on, in order.
     saving: VecDeque<Decree>,
+    /// When the oldest save began.
+    saving_since: Instant,
+    /// The duration of the last successful save.
+    last_save: Duration,
     /// The application has executed this decree, and waits for `Save` or `Release`.
     held_at: Option<Decree>,
     /// After a failed save, no other save starts before this time.
@@ -112,6 +118,8 @@ impl Checkpointing {
             progress: (disk.executed, now),
             is_aside: false,
             saving: VecDeque::new(),
+            saving_since: now,
+            last_save: Duration::ZERO,
             held_at: None,
             retry_at: None,
             copy_at: None,
@@ -271,7 +279,9 @@ impl Checkpointing {
             self.progress = (cx.executed, cx.now);
         }
         // A member whose application hangs would keep its turn to save a checkpoint for ever, and no member could delete its logs.
-        let hangs = cx.now.since(self.progress.1) >= STALL_TIMEOUT;
+        let is_overdue =
+            self.is_saving() && cx.now.since(self.saving_since) >= SAVE_TIMEOUT.max(2 * self.last_save);
+        let hangs = is_overdue || cx.now.since(self.progress.1) >= STALL_TIMEOUT;
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
@@ -391,6 +401,9 @@ impl Checkpointing {
         assert!(cx.promised >= request.next_vote.as_ref().map_or(Ballot::EMPTY, |vote| vote.ballot()));
         self.held_at = None;
         self.retry_at = None;
+        if !self.is_saving() {
+            self.saving_since = cx.now;
+        }
         self.saving.push_back(at);
         out.apply(Apply::Save(request));
     }
@@ -419,9 +432,11 @@ impl Checkpointing {
     /// The oldest save has ended. Returns its checkpoint, if it has made one.
     pub(super) fn end_save(&mut self, cx: &Context, outcome: SaveOutcome) -> Option<CheckpointInfo> {
         self.saving.pop_front();
+        let began = std::mem::replace(&mut self.saving_since, cx.now);
         (self.is_aside, self.gives_turn_back) = (false, std::mem::take(&mut self.has_turn));
         match outcome {
             SaveOutcome::Done { decree, size } => {
+                self.last_save = cx.now.since(began);
                 self.pending.take_if(|pending| pending.at <= decree);
                 return Some(CheckpointInfo { decree, size });
             }

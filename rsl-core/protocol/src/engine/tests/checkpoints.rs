@@ -94,7 +94,7 @@ fn checkpoints_are_spaced_by_their_size() {
 
 #[test]
 fn a_secondary_keeps_its_turn_during_a_long_save_but_not_while_it_hangs() {
-    let keeps_turn = |disturb: fn(&mut TestReplica)| {
+    let keeps_turn = |seconds, disturb: fn(&mut TestReplica)| {
         let mut replica = small_logs(Parameters { saves_in_turn: true, ..settings(1) });
         replica.hold_execution = true;
         (6..=7).for_each(|decree| accept(&mut replica, decree));
@@ -112,16 +112,27 @@ fn a_secondary_keeps_its_turn_during_a_long_save_but_not_while_it_hangs() {
         disturb(&mut replica);
         let engine = &mut replica.engine;
         assert!(engine.checkpoints.on_turn_to_save(&engine.cx, true));
-        engine.cx.now = engine.cx.now + Duration::from_secs(60);
+        engine.cx.now = engine.cx.now + Duration::from_secs(seconds);
         engine.checkpoints.on_turn_to_save(&engine.cx, true)
     };
-    assert!(keeps_turn(|replica| replica.execute(6, false)), "it saves");
-    assert!(!keeps_turn(|_| {}), "it hangs before the save");
+    assert!(keeps_turn(60, |replica| replica.execute(6, false)), "it saves");
+    assert!(!keeps_turn(300, |replica| replica.execute(6, false)), "the save hangs");
+    let save_in_background = |replica: &mut TestReplica| {
+        replica.execute(6, false);
+        replica.give(vec![Event::SavesAside]);
+        replica.execute(7, false);
+    };
+    assert!(keeps_turn(60, save_in_background));
+    assert!(!keeps_turn(300, save_in_background), "the save of a snapshot hangs");
+    assert!(!keeps_turn(60, |_| {}), "it hangs before the save");
     let hang_after_snapshot = |replica: &mut TestReplica| {
         replica.execute(6, false);
         replica.give(vec![Event::SavesAside]);
     };
-    assert!(!keeps_turn(hang_after_snapshot), "it never reaches the digest that its checkpoint waits for");
+    assert!(
+        !keeps_turn(60, hang_after_snapshot),
+        "it never reaches the digest that its checkpoint waits for"
+    );
 }
 
 /// The next vote has to be durable before the save starts [XFER-34] [PROTO-29].
