@@ -306,7 +306,8 @@ impl Member {
         self.founding.watch(cx, &self.identity, turn);
         if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
             self.summaries.update_held(&cx.core, is_logged);
-            let for_repair = self.file_watch.is_repairing().then(|| cx.core.status().copy_at).flatten();
+            let is_repairing = self.file_watch.is_repairing() || cx.core.is_replacing_files();
+            let for_repair = is_repairing.then(|| cx.core.status().copy_at).flatten();
             let wants_checkpoint = for_repair.or(self.wishes.needs_checkpoint().then_some(Decree(1)));
             self.summaries.send(cx, (&self.identity, &mut self.links), turn, wants_checkpoint, actions);
         }

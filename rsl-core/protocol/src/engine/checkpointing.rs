@@ -326,6 +326,10 @@ impl Checkpointing {
         self.free_space = bytes;
     }
 
+    pub(super) fn is_replacing_files(&self, cx: &Context) -> bool {
+        self.current().0.next() < cx.log.renewed_from()
+    }
+
     /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint. The checkpoint is postponed only if
     /// the disk has room for a checkpoint and for a longer log [V7-64].
     fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
@@ -334,7 +338,7 @@ impl Checkpointing {
             && !cx.settings.stores_state
             && self.free_space / 2 > size
             && cx.log.len_between(decree.next(), first) < size / 2
-            && decree.next() >= cx.log.renewed_from()
+            && !self.is_replacing_files(cx)
             && !is_due(self.due_at, cx.now)
     }
 

@@ -103,6 +103,12 @@ impl Engine {
         self.cx.reach()
     }
 
+    /// Whether the replica has started a log because of damaged files, and still lacks the checkpoint that replaces them.
+    #[must_use]
+    pub fn is_replacing_files(&self) -> bool {
+        self.checkpoints.is_replacing_files(&self.cx)
+    }
+
     /// Whether the replica is fetching votes from another member.
     #[must_use]
     pub fn is_fetching(&self) -> bool {

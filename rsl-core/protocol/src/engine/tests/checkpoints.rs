@@ -204,6 +204,25 @@ fn a_primary_copies_instead_of_saving() {
     assert_eq!(replica.engine.status().log_range.checkpointed_decree, Decree(5));
 }
 
+#[test]
+fn a_primary_with_damaged_files_needs_a_checkpoint_until_it_has_copied_one() {
+    let mut replica = TestReplica::primary(|_| {});
+    assert!(!replica.engine.is_replacing_files());
+    replica.give(vec![Event::FilesDamaged]);
+    replica.replicate(1, long());
+    replica.receive(2, Message::VoteAccepted(header(at(6, 4, 1), 2)));
+    assert!(replica.engine.is_replacing_files());
+    assert_eq!(replica.engine.status().copy_at, Some(Decree(5)));
+    let held = replica.engine.status().accepted;
+    let Message::StatusResponse(response) = status_response(at(4, 2, 2), held, 2, 0) else { unreachable!() };
+    let log = LogRange { checkpointed_decree: Decree(5), checkpoint_size: 9, ..response.log };
+    replica.receive(2, Message::StatusResponse(StatusResponse { log, ..response }));
+    let Some(Effect::Fetch { fetch, .. }) = replica.fetches.pop_front() else { panic!() };
+    let outcome = FetchOutcome::CheckpointCopied { decree: Decree(5), size: 9 };
+    replica.give(vec![Event::FetchEnded { fetch, outcome }]);
+    assert!(!replica.engine.is_replacing_files());
+}
+
 /// After a failed copy, the next vote requests it again [XFER-30].
 #[test]
 fn a_failed_background_copy_is_asked_for_again() {
