@@ -12,7 +12,7 @@ use rsl_core::replica::Refused;
 
 use crate::codes::{RSL_E_ARGUMENT, RSL_E_REENTRANT, RSL_INVALID_PARAMETER, RSL_OK, rsl_status};
 use crate::fatal::fatal;
-pub(crate) use crate::paths::{path, string};
+pub(crate) use crate::paths::{path, path_or_null, string};
 pub(crate) use crate::sized::{out_sized, sized, sized_or_null};
 
 /// Why a call fails.

@@ -26,6 +26,18 @@ pub(crate) unsafe fn path(pointer: *const c_char) -> Result<PathBuf, Fail> {
     from_bytes(unsafe { string(pointer) }?)
 }
 
+/// A path that may be missing.
+///
+/// # Safety
+/// As [`string`].
+pub(crate) unsafe fn path_or_null(pointer: *const c_char) -> Result<Option<PathBuf>, Fail> {
+    if pointer.is_null() {
+        return Ok(None);
+    }
+    // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
+    unsafe { path(pointer) }.map(Some)
+}
+
 /// The working directory. The legacy library uses it as a `printf` format, so services write `%%` for a percent sign.
 /// An existing directory that really has `%%` in its name is still found [HARD-516].
 ///

@@ -167,7 +167,7 @@ inline void backups() {
     CHECK(total_in("data") == 1001235);
     rsl::restore_backup(file, founder(1, 1, "restored")).value();
     CHECK(total_in("restored") == 1234);
-    const fs::path logs = scratch / "data" / "1";
+    const fs::path logs = scratch / "data\\1";  // A backslash is a separator on every system.
     CHECK(rsl::restore_backup_until(file, logs, wrong, founder(1, 1, "cut"), "second").value() == wrong);
     CHECK(total_in("cut") == 1235);
     FAILS(Invalid, "before every backup", rsl::restore_backup_until(file, logs, rsl::Position(), founder(1, 1, "none")));

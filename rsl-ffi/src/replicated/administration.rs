@@ -1,7 +1,6 @@
 //! Changes of the members, checkpoints and backups.
 
 use std::ffi::{c_char, c_void};
-use std::path::Path;
 
 use rsl_core::replicated::{Member, Until, restore_backup_until, restore_backup_with_token};
 use rsl_core::types::MemberId;
@@ -187,7 +186,7 @@ pub unsafe extern "C" fn rsl_replica_restore(
         restore = sized(restore),
         backup = path(restore.backup),
         token = text_or_null(restore.token),
-        logs = text_or_null(restore.logs),
+        logs = path_or_null(restore.logs),
     ] {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let (named, cut) = unsafe { (named(settings, count)?, guard::out_or_null(cut_or_null)?) };
@@ -202,7 +201,7 @@ pub unsafe extern "C" fn rsl_replica_restore(
         let Some(logs) = logs else {
             return restore_backup_with_token(&backup, &directory, id, &members, token).map_err(failed);
         };
-        let first = restore_backup_until(&backup, Path::new(logs), until, &directory, id, &members, token);
+        let first = restore_backup_until(&backup, &logs, until, &directory, id, &members, token);
         let first = first.map_err(failed)?;
         if let Some(cut) = cut {
             cut.set(first.into());
