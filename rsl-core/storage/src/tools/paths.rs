@@ -7,8 +7,23 @@ use crate::types::MemberId;
 use crate::{CheckpointReader, DirEntry, DirectoryError, Disk, data_directory};
 
 /// The endings of the files that a replica or a journal reads, writes or deletes in its directory.
-const ENDINGS: [&str; 12] =
-    ["codex", "copied", "dat", "lock", "log", "new", "ours", "owner", "signed", "sock", "tmp", "txt"];
+const ENDINGS: [&str; 15] = [
+    "codex",
+    "copied",
+    "dat",
+    "journal",
+    "lock",
+    "log",
+    "members",
+    "new",
+    "ours",
+    "owner",
+    "signed",
+    "sock",
+    "tmp",
+    "txt",
+    "unreachable",
+];
 
 /// The directory that a tool makes for a member below `into`. A replica takes an id such as `../x` literally, as the legacy library does,
 /// but a tool rejects such an id.
@@ -61,4 +76,21 @@ fn has_replica(disk: &dyn Disk, directory: &Path) -> bool {
         is_log || [LOCK_FILE, IDENTITY_FILE].contains(&&*entry.name)
     };
     disk.list(directory).is_ok_and(|entries| entries.iter().any(is_sign))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemDisk;
+
+    #[test]
+    fn the_names_of_files_that_do_not_exist_yet_are_reserved() {
+        let directory = Path::new("/data");
+        let disk = MemDisk::with_directory(directory);
+        disk.put(&directory.join(LOCK_FILE), b"");
+        for name in ["7.log", "7.journal", "0123456789abcdef.members", "7.codex.unreachable"] {
+            assert!(is_replica_file(&disk, &directory.join(name)), "{name}");
+        }
+        assert!(!is_replica_file(&disk, &directory.join("7.backup")));
+    }
 }
