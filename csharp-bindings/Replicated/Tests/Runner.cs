@@ -24,6 +24,11 @@ static class Runner
         {
             return await LifeTests.ExitWithWritesInFlight(directory);
         }
+        if (arguments is [WebTests.StopHostArgument])
+        {
+            await WebTests.FailUnderAHost("--Rsl:StopHost=false").WaitAsync(TimeSpan.FromSeconds(60));
+            return 42;
+        }
         // Some tests block threads of the pool on purpose.
         ThreadPool.SetMinThreads(16, 16);
         ILookup<bool, MethodInfo> tests = typeof(Runner).Assembly.GetTypes()

@@ -1,5 +1,6 @@
 // Tests of what a web service needs: keys, subscriptions, signals, probes and the container.
 
+using System.Diagnostics;
 using System.Net;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.Extensions.Configuration;
@@ -11,6 +12,8 @@ namespace Tests;
 
 static class WebTests
 {
+    internal const string StopHostArgument = "--fail-under-a-host";
+
     static readonly TimeSpan Hour = TimeSpan.FromHours(1);
 
     [Test]
@@ -74,11 +77,27 @@ static class WebTests
     }
 
     [Test]
-    static async Task StopHostEndsTheHostWithItsMember()
+    static Task StopHostEndsTheHostWithItsMember() => FailUnderAHost("--Rsl:StopHost=true");
+
+    // The native library does not see a variable that .NET sets in its own process.
+    [Test]
+    static async Task TheVariableStopsTheHostInOrder()
+    {
+        ProcessStartInfo start = new(Environment.ProcessPath!);
+        start.ArgumentList.Add(typeof(WebTests).Assembly.Location);
+        start.ArgumentList.Add(StopHostArgument);
+        start.Environment["RSL_STOP_HOST"] = "on";
+        using Process child = Process.Start(start)!;
+        await child.WaitForExitAsync();
+        Equal(42, child.ExitCode);
+    }
+
+    /// <summary>Lets a member fail, and returns when its host has stopped in order.</summary>
+    internal static async Task FailUnderAHost(string setting)
     {
         using Place place = new();
         using ManualResetEventSlim mayLoad = new(initialState: true);
-        await using WebApplication app = Build(place, mayLoad, out _, "--Rsl:StopHost=true");
+        await using WebApplication app = Build(place, mayLoad, out _, setting);
         await app.StartAsync();
         await Throws<ReplicatedException>(async () => await app.Services.GetRequiredService<IReplicated<Slow>>().WriteAsync(-1));
         await app.WaitForShutdownAsync();

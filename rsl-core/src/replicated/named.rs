@@ -8,7 +8,12 @@ use crate::settings::{ALL, Group, Setting, check, letters};
 use crate::types::MemberId;
 
 /// The settings that belong to a single member. A test set chooses them itself.
-const OWN: [&str; 6] = ["directory", "store", "id", "members", "address", "client_address"];
+const OWN: [&str; 7] =
+    ["directory", "store", "id", "members", "address", "client_address", BINDING_STOPS_HOST];
+
+/// The .NET binding passes this name if it carries out `stop_host` itself. The library then never ends the process for that setting.
+/// Passing `stop_host` as off would not do, because the environment overrides it.
+const BINDING_STOPS_HOST: &str = "binding_stops_host";
 
 /// Settings by name. If a name occurs twice, the later value counts. Each error begins with the name as it was written.
 #[derive(Clone, Debug)]
@@ -118,7 +123,15 @@ impl Named {
                     .to_owned());
             }
         };
-        Ok(self.adjust()(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment))
+        let settings =
+            self.adjust()(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment);
+        if self.last(BINDING_STOPS_HOST).is_none() {
+            return Ok(settings);
+        }
+        Ok(settings.setup(|mut setup| {
+            setup.config.stop_host = false;
+            setup
+        }))
     }
 
     /// The directory, the id and the members for a restore.
@@ -252,6 +265,13 @@ mod tests {
             _ => None,
         };
         assert_eq!(values(by_method.setup(move |setup| setup.variables(variable))), (3, 30, 3000, true));
+    }
+
+    #[test]
+    fn a_binding_can_take_over_stop_host() {
+        let exits = |more| settings(more).unwrap().into_setup().unwrap().config.stop_host;
+        assert!(exits(&[("StopHost", "on")]));
+        assert!(!exits(&[("binding_stops_host", "on"), ("StopHost", "on")]));
     }
 
     #[test]

@@ -211,7 +211,7 @@ settings! {
         /// This setting limits the set's table of idempotency keys when this member writes a key.
         key_memory: ByteSize = "512 MiB", in "256" ..= "18446744073709551615", under Replicated;
         /// If the member ends by itself, the library calls `exit(1)`. If your `main` returns after `ended()`, it may end the process first,
-        /// so let it return an error too. A .NET host is stopped in order instead, unless `RSL_STOP_HOST` turns this setting on.
+        /// so let it return an error too. A .NET host is stopped in order instead.
         stop_host: bool = "off", under Replicated;
         /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;

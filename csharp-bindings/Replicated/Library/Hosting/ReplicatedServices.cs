@@ -2,6 +2,7 @@
 
 using System.Diagnostics.CodeAnalysis;
 using System.Diagnostics.Metrics;
+using System.Globalization;
 using Microsoft.Extensions.Configuration;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
 using Microsoft.Extensions.Hosting;
@@ -57,6 +58,15 @@ public static class ReplicatedServices
             ? root
             : configuration as IConfigurationRoot;
 
+    /// <summary>Reads "on" or "off" in the forms that the library accepts. Returns null for any other text.</summary>
+    private static bool? ParseSwitch(string? text) => text?.Trim().ToUpperInvariant() switch
+    {
+        "ON" or "TRUE" or "YES" => true,
+        "OFF" or "FALSE" or "NO" => false,
+        string digits when long.TryParse(digits, CultureInfo.InvariantCulture, out long number) => number != 0,
+        _ => null,
+    };
+
     private static IServiceCollection Add<TState>(
         IServiceCollection services, IConfiguration configuration, Func<IServiceProvider, ReplicatedSettings, Application> application)
     {
@@ -69,15 +79,16 @@ public static class ReplicatedServices
         {
             ReplicatedSettings settings = ReplicatedSettings.From(configuration, RootOf(configuration, provider));
             (settings.LoggerFactory, settings.MeterFactory) = (provider.GetService<ILoggerFactory>(), provider.GetService<IMeterFactory>());
-            // The library would end the process at once, and a host stops in order. It still checks any other value.
-            var host = settings["StopHost"]?.Trim().ToUpperInvariant() is "TRUE" or "ON" or "YES" or "1"
-                ? provider.GetService<IHostApplicationLifetime>()
-                : null;
+            IHostApplicationLifetime? lifetime = provider.GetService<IHostApplicationLifetime>();
+            // The variable overrides the configuration, as it does in the library, which also reports wrong values.
+            bool stopsHost = ParseSwitch(Environment.GetEnvironmentVariable("RSL_STOP_HOST")) ?? ParseSwitch(settings["StopHost"]) ?? false;
+            IHostApplicationLifetime? host = stopsHost ? lifetime : null;
             if (host is not null)
             {
-                settings["StopHost"] = null;
+                // The library would end the process at once, and a host stops in order.
+                settings["binding_stops_host"] = "on";
             }
-            CancellationToken stopping = provider.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default;
+            CancellationToken stopping = lifetime?.ApplicationStopping ?? default;
             return new HostedMember<TState>(new(application(provider, settings)) { HostStopping = stopping }, settings, host);
         });
         services.AddSingleton<IReplicated<TState>>(static provider => provider.GetRequiredService<HostedMember<TState>>().Replica);
