@@ -167,6 +167,17 @@ namespace ManagedRSLib.Tests
             throw new AssertionException(what + " threw nothing");
         }
 
+        /// <summary>Waits until the log stops growing. Without fast fail-over, an idle primary logs a heartbeat at least every 2 s.</summary>
+        public static void FastFailover(ManagedRSLStateMachine primary)
+        {
+            Soon(() =>
+            {
+                var accepted = primary.GetEngineStatus().AcceptedDecree;
+                Thread.Sleep(3000);
+                return primary.GetEngineStatus().AcceptedDecree == accepted;
+            }, "an idle log, as with fast fail-over");
+        }
+
         /// <summary>Waits for a condition that has to come.</summary>
         public static void Soon(Func<bool> condition, string what)
         {

@@ -159,6 +159,21 @@ static void Log(const char*, const char*, int, int, CallBackLogLevel level, cons
     alerts += level == CallBackLogLevel_Alert && strstr(text, "the disk is full") != NULL;
 }
 
+// Shows that fast fail-over is on. Without it, an idle primary logs a heartbeat at least every 2 s.
+static bool LogStopsGrowing(Counter& primary) {
+    rsl_engine_status before, after;
+    std::vector<Extensions::LogFile> logs;
+    for (int attempt = 0; attempt < 20; attempt++) {
+        CHECK(primary.GetEngineStatus(&before, &logs));
+        std::this_thread::sleep_for(std::chrono::seconds(3));
+        CHECK(primary.GetEngineStatus(&after, &logs));
+        if (after.accepted_decree == before.accepted_decree) {
+            return true;
+        }
+    }
+    return false;
+}
+
 int main(int argc, char** argv) {
     CHECK(argc == 5 && RSLInit(NULL, false, NULL, Log));
     TheStoreOfAnotherSetIsRefused(argv[1], argv + 2);
@@ -210,11 +225,9 @@ int main(int argc, char** argv) {
     agree();
     CHECK(members[first].cookies == 0 && members[0].saves + members[1].saves + members[2].saves == 0);
 
-    // With the legacy defaults a fail-over takes 9 s or more.
+    CHECK(LogStopsGrowing(members[first]));
     members[first].UnloadThisOne();
-    const auto lost = std::chrono::steady_clock::now();
     primary();
-    CHECK(std::chrono::steady_clock::now() - lost < std::chrono::seconds(7));
     write(other, "w");
 
     // A restart executes only what the store lacks.

@@ -153,10 +153,14 @@ static class LifeTests
     [Test]
     static async Task ATestSetIsDisposedWithCallsInFlight()
     {
-        var set = await TestSet.StartAsync<Sum>(3, Log.Quiet());
+        // No timeout ends the calls during the test.
+        ReplicatedSettings settings = Log.Quiet();
+        settings["ReadTimeout"] = "1 h";
+        var set = await TestSet.StartAsync<Sum>(3, settings);
         await set.PartitionAsync(0);
-        Task write = set[0].WriteAsync(1).AsTask(), read = set[0].ReadAsync(sum => sum.Value);
-        await set.DisposeAsync().AsTask().WaitAsync(TimeSpan.FromSeconds(20));
+        Task write = set[0].WriteAsync(1, new WriteOptions { Timeout = TimeSpan.FromHours(1) }).AsTask();
+        Task read = set[0].ReadAsync(sum => sum.Value);
+        await set.DisposeAsync();
         await Throws<ReplicatedException>(() => write);
         await Throws<ReplicatedException>(() => read);
         await Throws<ObjectDisposedException>(() => set.WriteAsync(1));

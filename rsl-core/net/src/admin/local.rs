@@ -13,7 +13,7 @@ use crate::wire::admin::MAX_REQUEST;
 use crate::wire::admin::{Request, read_frame};
 
 /// The longest wait for a tool to send or take bytes.
-pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(10);
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of open connections. Further connections are closed at once.
 pub(super) const MAX_CONNECTIONS: usize = 16;
 /// The pause after a connection could not be accepted, for example because no file descriptors are left.
@@ -34,8 +34,18 @@ impl LocalServer {
     /// # Errors
     /// When the path is too long, another file or a running replica occupies the path, or its directory cannot be written.
     pub fn start(path: &Path, source: Arc<dyn LearnSource>) -> io::Result<LocalServer> {
-        let ((listener, entrance), for_thread) = (system::listen(path)?, Arc::clone(&source));
-        let thread = spawn("rsl admin", source, move || accept(listener, &for_thread), ())?;
+        LocalServer::with_timeout(path, source, IO_TIMEOUT)
+    }
+
+    /// Like [`start`](Self::start). `timeout` is the longest wait for a tool to send or take bytes.
+    pub(super) fn with_timeout(
+        path: &Path,
+        source: Arc<dyn LearnSource>,
+        timeout: Duration,
+    ) -> io::Result<LocalServer> {
+        let (listener, entrance) = system::listen(path)?;
+        let for_thread = Arc::clone(&source);
+        let thread = spawn("rsl admin", source, move || accept(listener, &for_thread, timeout), ())?;
         Ok(LocalServer { entrance, thread: Some(thread) })
     }
 }
@@ -49,11 +59,11 @@ impl Drop for LocalServer {
     }
 }
 
-fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>) {
+fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Duration) {
     // The references are weak, so that a connection closes when its thread ends. A tool sees the end of a pipe only when the pipe is
     // closed.
     let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
-    while let Some(stream) = listener.next(IO_TIMEOUT) {
+    while let Some(stream) = listener.next(timeout) {
         open.extract_if(.., |(_, thread)| thread.is_finished()).for_each(|(_, thread)| drop(thread.join()));
         if open.len() >= MAX_CONNECTIONS {
             continue;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::local::{IO_TIMEOUT, MAX_CONNECTIONS};
+use super::local::MAX_CONNECTIONS;
 use super::pipe_note::{PREFIX, PipeNote};
 use super::{Caller, LocalServer, Way, ask, system};
 use crate::learn::{LearnSource, Segment};
@@ -17,6 +17,10 @@ use crate::types::Decree;
 use crate::wire::Header;
 use crate::wire::admin::{Answer, Request};
 
+/// Ends a test that hangs.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// A timeout that does not expire during a test.
+const NEVER: Duration = Duration::from_secs(1000);
 /// More than the buffers of a socket or a pipe hold.
 const LENGTH: usize = 3_000_001;
 
@@ -59,7 +63,16 @@ fn start(path: &Path) -> io::Result<LocalServer> {
 }
 
 fn reach(path: &Path) -> io::Result<()> {
-    ask(Way::Socket(path), &Request::Check, IO_TIMEOUT).map(|(answer, _)| assert_eq!(answer, Answer::Done))
+    ask(Way::Socket(path), &Request::Check, TEST_TIMEOUT).map(|(answer, _)| assert_eq!(answer, Answer::Done))
+}
+
+#[track_caller]
+fn until(holds: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < TEST_TIMEOUT);
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 #[test]
@@ -67,38 +80,46 @@ fn a_long_answer_arrives_whole_and_ends() {
     let (_directory, path) = place();
     let _server = start(&path).unwrap();
     let (mut rest, mut bytes) =
-        (ask(Way::Socket(&path), &Request::Backup, IO_TIMEOUT).unwrap().1, Vec::new());
+        (ask(Way::Socket(&path), &Request::Backup, TEST_TIMEOUT).unwrap().1, Vec::new());
     rest.read_to_end(&mut bytes).unwrap();
     assert!(bytes == backup(), "{} bytes", bytes.len());
 }
 
 #[test]
-fn silent_tools_block_others_only_at_the_limit_and_only_for_a_while() {
+fn silent_tools_block_others_only_at_the_limit() {
+    let (_directory, path) = place();
+    let _server = LocalServer::with_timeout(&path, Arc::new(Source), NEVER).unwrap();
+    let connect = || system::connect(&path, TEST_TIMEOUT).unwrap();
+    let _silent: Vec<_> = (2..MAX_CONNECTIONS).map(|_| connect()).collect();
+    // These two are answered beside the silent ones, and then take nothing.
+    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &Request::Backup, TEST_TIMEOUT).unwrap());
+    let error = reach(&path).unwrap_err();
+    assert!(
+        !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
+        "one too many is kept waiting"
+    );
+}
+
+#[test]
+fn silent_tools_lose_their_connections() {
     let (_directory, path) = place();
     let _server = start(&path).unwrap();
-    let connect = || system::connect(&path, 3 * IO_TIMEOUT).unwrap();
-    let (mut silent, begun): (Vec<_>, _) =
-        ((2..MAX_CONNECTIONS).map(|_| connect()).collect(), Instant::now());
-    // These two are answered beside the silent ones, and then take nothing.
-    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &Request::Backup, IO_TIMEOUT / 2).unwrap());
-    assert!(reach(&path).is_err() && begun.elapsed() < IO_TIMEOUT, "one too many is closed at once");
+    let mut silent = [(); MAX_CONNECTIONS].map(|()| system::connect(&path, TEST_TIMEOUT).unwrap());
     assert!(silent.iter_mut().all(|stream| stream.read(&mut [0]).unwrap() == 0));
-    while reach(&path).is_err() {
-        assert!(begun.elapsed() < 3 * IO_TIMEOUT);
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until(|| reach(&path).is_ok());
 }
 
 #[test]
 fn the_end_waits_for_no_tool_and_frees_the_path() {
     let (_directory, path) = place();
-    let server = start(&path).unwrap();
-    let mut silent = system::connect(&path, IO_TIMEOUT).unwrap();
-    let _stuck = ask(Way::Socket(&path), &Request::Backup, IO_TIMEOUT).unwrap();
-    let begun = Instant::now();
-    drop(server);
+    let server = LocalServer::with_timeout(&path, Arc::new(Source), NEVER).unwrap();
+    let mut silent = system::connect(&path, TEST_TIMEOUT).unwrap();
+    let _stuck = ask(Way::Socket(&path), &Request::Backup, TEST_TIMEOUT).unwrap();
+    let ending = std::thread::spawn(move || drop(server));
+    until(|| ending.is_finished());
+    ending.join().unwrap();
     assert_eq!(silent.read(&mut [0]).unwrap(), 0);
-    assert!(begun.elapsed() < IO_TIMEOUT / 2 && !path.exists());
+    assert!(!path.exists());
     let _next = start(&path).unwrap();
     reach(&path).unwrap();
 }
