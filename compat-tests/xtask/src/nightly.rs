@@ -27,7 +27,7 @@ const OPTIMISED: &str = "nightly_";
 /// The programs of `rsl-core/tests` that have such tests.
 const OPTIMISED_PROGRAMS: [&str; 1] = ["model_check"];
 /// The commit whose Rust API every release of this major version still offers.
-const BASELINE: &str = "a0ee08a8";
+const BASELINE: &str = "67b4d860";
 
 /// What to run, and for how long.
 #[derive(clap::Args)]

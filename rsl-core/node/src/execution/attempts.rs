@@ -96,6 +96,11 @@ impl<S: Copy + PartialEq> Attempts<S> {
         Some((source, watch))
     }
 
+    #[doc(hidden)] // The name in release 1.1.0.
+    pub fn look(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
+        self.poll(now, sources)
+    }
+
     /// Cancels all attempts, because a copy is complete or is not needed.
     pub fn give_up(&mut self) {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
