@@ -279,6 +279,33 @@ fn a_legacy_member_that_is_down_is_remembered_across_a_restart() {
     assert_has(&refusal, "member 103 runs the legacy library");
 }
 
+/// [V7-56]
+#[test]
+fn a_member_that_was_never_heard_may_be_a_legacy_member() {
+    let mut plan = Plan::new(3, &["--admin", "socket"]);
+    plan.hosts.truncate(2);
+    let mut set = plan.start(&ours());
+    set.write();
+    let named = set.dir(0);
+    let (place, port) = (set.path("104"), ports::lease(2).unwrap());
+    fs::create_dir(&place).unwrap();
+    let settings = HostSettings {
+        member: Member::on_loopback("104", port[0].first()),
+        members: Vec::new(),
+        dir: place.join("data"),
+        log_dir: place,
+        control_port: port[1].first(),
+        ..set.cluster.host(0).settings().clone()
+    };
+    let new = settings.member.to_string();
+    let mut host = Host::start(&ours(), settings).unwrap();
+    host.wait_ready(READY_TIMEOUT).unwrap();
+    let add = || rsl(&["member", "add", text(&named), &new, "--non-voting", "--timeout", "1m"]);
+    assert_has(&add().unwrap_err(), "member 103 does not answer: start or remove it first");
+    rsl(&["member", "remove", text(&named), "103", "--timeout", "1m"]).unwrap();
+    add().unwrap();
+}
+
 #[test]
 fn the_host_name_of_a_new_member_leaves_room_for_the_mark_of_a_non_voter() {
     let (set, port) = (Set::with(1, &["--admin", "socket"]), ports::lease(1).unwrap());

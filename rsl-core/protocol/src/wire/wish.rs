@@ -147,6 +147,8 @@ pub enum Obstacle {
     Replaced,
     /// These members follow the primary, but none of them is in touch with a majority of the new voters.
     Apart(Vec<MemberId>),
+    /// The primary has never heard these members, so their release may not support non-voting members.
+    UnknownRelease(Vec<MemberId>),
 }
 
 impl fmt::Display for Obstacle {
@@ -170,6 +172,9 @@ impl fmt::Display for Obstacle {
                 write!(f, "the new set would have no majority: {}", each(ids, "does not answer, or has acknowledged no vote lately"))
             }
             Obstacle::EarlierRelease(ids) => write!(f, "{}, which does not know non-voting members", each(ids, EARLIER)),
+            Obstacle::UnknownRelease(ids) => {
+                f.write_str(&each(ids, "does not answer: start or remove it first, because it may not know non-voting members"))
+            }
             Obstacle::EarlierPrimary(id) => write!(f, "the primary, member {id}, {EARLIER}"),
             Obstacle::Replaced => f.write_str("another change of the members has taken the place of this one"),
             Obstacle::Apart(ids) => write!(
@@ -203,6 +208,7 @@ impl Field for Obstacle {
             6 => Obstacle::EarlierPrimary(ids.first().copied().unwrap_or(MemberId::EMPTY)),
             7 => Obstacle::Replaced,
             8 => Obstacle::Apart(ids),
+            9 => Obstacle::UnknownRelease(ids),
             _ => Obstacle::Changing,
         })
     }
@@ -220,6 +226,7 @@ impl Obstacle {
             Obstacle::EarlierPrimary(id) => (6, vec![*id]),
             Obstacle::Replaced => (7, Vec::new()),
             Obstacle::Apart(ids) => (8, ids.clone()),
+            Obstacle::UnknownRelease(ids) => (9, ids.clone()),
         }
     }
 }

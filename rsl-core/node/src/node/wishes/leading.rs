@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Poll;
 use super::judge::{is_same, votes};
 use super::notes::Moment;
-use super::step::{Facts, Step, next_step};
+use super::step::{Facts, Step, needs_known_releases, next_step};
 use crate::engine::{Command, Engine, Event, PeerVote, Role};
 use crate::node::context::Context;
 use crate::shared::Cookie;
@@ -144,6 +144,17 @@ impl Leading {
         };
         let (step, since) =
             (next_step(lists, wanted, &facts), due_since.unwrap_or_else(|| notes.moment(now, status)));
+        if let Step::Change(nodes) = &step
+            && !is_forced
+            && !cx.core.is_pipelining()
+            && needs_known_releases(lists, nodes, wanted, peers.identity.is_provisional())
+        {
+            let is_unheard = |member: &MemberId| has(*member, Announcement::OPERATIONS).is_none();
+            let unheard: Vec<MemberId> = nodes.iter().map(|node| node.id).filter(is_unheard).collect();
+            if !unheard.is_empty() {
+                return Obstacle::UnknownRelease(unheard);
+            }
+        }
         let lives =
             |member| (facts.follows)(member) && (is_forced || notes.has_followed(status, member, since));
         if !matches!(step, Step::Wait(_))

@@ -109,6 +109,22 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     }
 }
 
+/// Whether a step to `next` has to wait for the members that the primary has never heard. Such a member may run the legacy library, which
+/// would count non-voting members as voters.
+pub(super) fn needs_known_releases(
+    lists: &Lists,
+    next: &[Node],
+    wanted: &MemberSet,
+    has_had_legacy: bool,
+) -> bool {
+    let non_voting = |nodes: &[Node]| nodes.iter().filter(|node| !node.is_voting()).count();
+    // A dead member must stay replaceable, so one new voter may catch up. That is safe: a majority that counts a single non-voting member
+    // still overlaps every majority of the voters.
+    let allowed = usize::from(!has_had_legacy && non_voting(&wanted.nodes) == 0);
+    // A wish is recorded only if all releases are known.
+    !lists.has_wish && non_voting(next) > allowed && non_voting(&lists.present.nodes) == 0
+}
+
 /// The reason why the voters of `next` could not elect a primary, if any. At least one voter must be connected to a
 /// majority of working voters.
 fn obstacle(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::judge::{Lists, Misfit, is_same_place};
-use super::step::{Facts, Step, next_step};
+use super::step::{Facts, Step, needs_known_releases, next_step};
 use crate::types::{Configuration, Decree, MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 use crate::wire::admin::{Edit, MAX_LISTED};
@@ -104,6 +104,23 @@ fn the_next_voters_have_to_hear_each_other() {
 fn beside_a_legacy_member_the_old_one_leaves_when_the_new_one_follows() {
     assert_eq!(step("1 2 3 4", "1 2 4", ["4", "", "3", ""]), Step::Wait(Obstacle::CatchUp(ids("4"))));
     assert_eq!(step("1 2 3 4", "1 2 4", ["", "", "3", ""]), change("1 2 4"));
+}
+
+#[test]
+fn beside_an_unheard_member_at_most_one_new_voter_catches_up() {
+    // Whether the step waits in a set that has had no legacy members, and in one that has.
+    for (present, next, wanted, waits) in [
+        ("1 2 3", "1 2 3 4n", "1 2 4", [false, true]),
+        ("1 2 3", "1 2 3 4n", "1 2 3 4n", [true, true]),
+        ("1 2 3", "1 2n 3", "1 2n 3", [true, true]),
+        ("1 2 3", "1 2 3 4n 5n", "1 4 5", [true, true]),
+        ("1 2 3 4", "1 2 3", "1 2 3", [false, false]),
+        ("1 2 3 9n", "1 2 3 9n 4n", "1 2 4 9n", [false, false]),
+        ("1 2 3 > 1 4 5", "1 2 3 4n 5n", "1 4 5", [false, false]),
+    ] {
+        let needs = |legacy| needs_known_releases(&lists(present), &set(next).nodes, &set(wanted), legacy);
+        assert_eq!([false, true].map(needs), waits, "{present} to {next}");
+    }
 }
 
 #[test]

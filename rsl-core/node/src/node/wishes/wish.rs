@@ -148,7 +148,7 @@ impl Open {
     fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
         let is_blocked = match obstacle {
             Obstacle::EarlierPrimary(_) => true,
-            Obstacle::EarlierRelease(_) => is_considered,
+            Obstacle::EarlierRelease(_) | Obstacle::UnknownRelease(_) => is_considered,
             Obstacle::NoMajority(_) | Obstacle::Apart(_) => {
                 is_considered && !matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel)
             }
