@@ -177,6 +177,24 @@ fn a_member_of_another_set_with_fewer_changes_is_not_added() {
 
 /// [V7-55]
 #[test]
+fn a_member_of_another_set_that_waits_for_its_right_to_vote_is_not_added() {
+    let (set, place) = (Set::with(1, &["--admin", "socket"]), tempfile::tempdir().unwrap());
+    let mut other = Plan::with_ids(place.path(), &["107", "108"], &["--new-service"]).start(&ours());
+    for _ in 0..3 {
+        other.write();
+    }
+    other.kill_all();
+    // On the directory of another member, it may have lost anything.
+    fs::remove_dir_all(other.dir(0)).unwrap();
+    fs::rename(other.dir(1), other.dir(0)).unwrap();
+    other.restart(0);
+    let stranger = other.members[0].to_string();
+    let why = rsl(&["member", "add", text(&set.dir(0)), &stranger, "--timeout", "30s"]).unwrap_err();
+    assert_has(&why, "member 107 belongs to another set");
+}
+
+/// [V7-55]
+#[test]
 fn a_cleaned_machine_of_another_set_is_added() {
     let set = Set::with(1, &["--admin", "socket"]);
     let place = tempfile::tempdir().unwrap();

@@ -162,9 +162,11 @@ impl ReplicaNode {
                     && word.is_none_or(|word| word.voting_status != Some(VotingStatus::InDoubt))
             }
         };
-        // A cleaned directory names its former set until it is invited. It cannot vote, and that is all that its answer shows [V7-55].
+        // A cleaned directory names its former set until it is invited. It cannot vote, and its only log entry is the one that
+        // comes with its checkpoint [V7-55].
         let may_be_cleaned = !self.cx.members.contains(*member)
             && !self.cx.state.stored.is_on()
+            && status.header.decree.0 <= status.log.checkpointed_decree.0.saturating_add(1)
             && word.is_some_and(|word| word.voting_status == Some(VotingStatus::InDoubt));
         let theirs = word.and_then(|word| word.claim.settled).filter(|_| !may_be_cleaned);
         if own.zip(theirs).is_some_and(|(own, theirs)| own != theirs) {
