@@ -324,6 +324,18 @@ fn a_member_that_was_never_heard_may_be_a_legacy_member() {
     add().unwrap();
 }
 
+/// A replica holds a blocked change for three heartbeats before it answers.
+#[test]
+fn the_timeout_ends_the_wait_for_the_answer_to_a_change() {
+    let extra = ["--admin", "socket", "--heartBeatIntervalSec", "7", "--electionDelaySec", "30"];
+    let mut set = Plan::new(2, &extra).start(&ours());
+    let primary = set.write();
+    set.cluster.kill(1 - primary);
+    let (named, id) = (set.dir(primary), &set.members[1 - primary].id);
+    let why = rsl(&["member", "remove", text(&named), id, "--timeout", "1s"]).unwrap_err();
+    assert_has(&why, "has not answered, so the result is not known");
+}
+
 #[test]
 fn the_host_name_of_a_new_member_leaves_room_for_the_mark_of_a_non_voter() {
     let (set, port) = (Set::with(1, &["--admin", "socket"]), ports::lease(1).unwrap());

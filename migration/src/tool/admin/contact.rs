@@ -18,6 +18,8 @@ use crate::tool::ask;
 /// How long a replica may take to describe itself, and to answer anything else.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The shortest wait for the answer to a command. A replica takes at least three seconds to say what blocks a change.
+const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What messages say of a replica that does not describe itself.
 pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
@@ -169,9 +171,9 @@ impl Contact {
         }
     }
 
-    pub(super) fn ask(&self, request: &Request) -> Result<Answered, Unanswered> {
-        let asked =
-            self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, COMMAND_TIMEOUT));
+    pub(super) fn ask(&self, request: &Request, limit: Duration) -> Result<Answered, Unanswered> {
+        let limit = limit.clamp(MIN_COMMAND_TIMEOUT, COMMAND_TIMEOUT);
+        let asked = self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, limit));
         asked.map_err(|error| {
             Unanswered(format!("member {} has not answered, so the result is not known: {error}", self.id()))
         })
@@ -179,8 +181,16 @@ impl Contact {
 
     /// Sends a request. `None` if the replica refuses it because it is not the primary.
     pub(super) fn command(&self, request: &Request) -> Result<Option<Answered>, String> {
+        self.command_within(request, COMMAND_TIMEOUT)
+    }
+
+    pub(super) fn command_within(
+        &self,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Option<Answered>, String> {
         self.entrance_for(request)?;
-        match self.ask(request).map_err(|Unanswered(why)| why)? {
+        match self.ask(request, limit).map_err(|Unanswered(why)| why)? {
             (Answer::Failed(why), _) => Err(why),
             (Answer::NotPrimary, _) => Ok(None),
             answered => Ok(Some(answered)),

@@ -251,7 +251,7 @@ impl Set {
             primary
                 .entrance_for(request)
                 .map_err(|why| format!("{why}; or make a member here the primary with `rsl transfer`"))?;
-            let answer = primary.command(request)?;
+            let answer = primary.command_within(request, set.timeout)?;
             Ok(answer.map_or_else(|| Step::Waits("the primary changes".to_owned()), |_| Step::Done(())))
         })
     }

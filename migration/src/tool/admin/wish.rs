@@ -1,6 +1,7 @@
 //! Submits a wish for other members to a set, and watches its progress. The set takes all steps by itself.
 
 use std::io::IsTerminal as _;
+use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::node::is_met;
@@ -55,7 +56,7 @@ fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
 }
 
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
-    let mut is_repeated = false;
+    let (begun, mut is_repeated, mut last_obstacle) = (Instant::now(), false, None::<Obstacle>);
     set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = entrance(set, edit) else {
@@ -73,15 +74,18 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
         if member.is_before_1_2() {
             check_moves(set, edit, member.id())?;
         }
-        let answer = member.ask(&request);
+        let answer = member.ask(&request, set.timeout.saturating_sub(begun.elapsed()));
         is_repeated = true;
         match answer {
             Ok((Answer::Wanted(wanted), _)) => Ok(Step::Done(*wanted)),
-            Ok((Answer::Waits(obstacle), _)) => Ok(waits(bar, &obstacle)),
+            Ok((Answer::Waits(obstacle), _)) => Ok(waits(bar, last_obstacle.insert(obstacle))),
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
             Ok((Answer::Failed(why), _)) => Err(why),
             Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
-            Err(Unanswered(why)) => Ok(Step::Waits(why)),
+            Err(Unanswered(why)) => Ok(Step::Waits(match &last_obstacle {
+                Some(obstacle) => format!("{why}; the last report was: {obstacle}"),
+                None => why,
+            })),
         }
     })
 }
