@@ -429,7 +429,9 @@ impl TransferArgs {
             set.wait(TRANSFER_TIMEOUT, |set| {
                 let next = set.contact(id);
                 if next.as_ref().is_ok_and(|next| next.leads()) {
-                    return Ok(Step::Done(()));
+                    let all = set.survey();
+                    let primary_of = |member| Some(all.get(&member)?.as_ref().ok()?.said.primary);
+                    return Ok(confirm_primary(&set.members, id, primary_of));
                 }
                 let primary = next.as_ref().map(|next| next.said.primary).ok();
                 if asked.is_none_or(|at| at.elapsed() >= TRANSFER_RETRY_INTERVAL) {
@@ -475,9 +477,36 @@ impl TransferArgs {
     }
 }
 
+/// Checks a member's claim to lead, because a primary that is cut off keeps its role for a while. A member without an answer does not count
+/// against the claim, because this machine may not reach it.
+fn confirm_primary(
+    members: &MemberSet,
+    id: MemberId,
+    primary_of: impl Fn(MemberId) -> Option<MemberId>,
+) -> Step<()> {
+    if members.has_majority(|member| primary_of(member).is_none_or(|primary| primary == id)) {
+        Step::Done(())
+    } else {
+        Step::Waits(format!("member {id} says that it leads, but no majority follows it"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_primary_that_the_others_have_left_ends_no_transfer() {
+        let nodes = ["1@a:4000", "2@b:4000", "3@c:4000"].map(|text| new_member(text).unwrap());
+        let [first, second, _] = nodes.each_ref().map(|node| node.id);
+        let members = MemberSet { nodes: nodes.to_vec(), ..MemberSet::default() };
+        for (of_others, is_done) in
+            [(Some(first), true), (None, true), (Some(second), false), (Some(MemberId::EMPTY), false)]
+        {
+            let primary_of = |member| if member == first { Some(first) } else { of_others };
+            assert_eq!(matches!(confirm_primary(&members, first, primary_of), Step::Done(())), is_done);
+        }
+    }
 
     #[test]
     fn a_new_member_has_an_address_or_a_name() {
