@@ -56,9 +56,9 @@ pub struct Written {
     pub(crate) through: Option<AppendSeq>,
     /// The time from the first append to the end of the sync.
     pub(crate) took: Duration,
-    /// The first member set, and whether it was written.
+    /// The bootstrap's request to persist the initial members, and whether that write succeeded.
     pub(crate) members: Option<(Box<SaveRequest>, bool)>,
-    /// A committed decree that the log holds durably.
+    /// The log is committed and durable at least up to this decree. Set only if the batches updated the progress file.
     pub(crate) held: Option<Decree>,
     /// The number of metadata writes.
     pub(crate) metadata_writes: usize,

@@ -1,7 +1,8 @@
-//! Queries the members that a membership change names, and refuses the change if their answers show that it is unsafe. A wish, which is an
-//! operator's request for other members, queries the members that it adds or moves, and then takes [its own steps](crate::Wish). A direct
-//! change, as legacy services make it, has only one step. So the primary queries all proposed members, sends members with a new directory
-//! the message that lets them vote, and refuses a change that would stop the set [HARD-395].
+//! Checks a membership change before it is proposed: queries the affected members, and refuses the change if it is unsafe.
+//!
+//! There are two kinds of change. An operator's change (a [`Wish`](crate::Wish)) runs in several steps, so only the added and moved members
+//! are queried here. A legacy service's direct change has only one step, so the primary queries all proposed members. It also grants the
+//! right to vote to members with a new directory, and refuses a change that would stop the set [HARD-395].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::wire::{Announcement, VotingStatus};
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
 
-/// The term of the last submitted change whose old or new list has non-voting members.
+/// Remembers the `Term` in which a change that involves non-voting members was last submitted.
 #[derive(Debug, Default)]
 pub struct LastChange(Mutex<Option<Term>>);
 
@@ -25,7 +26,7 @@ pub struct LastChange(Mutex<Option<Term>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Check {
-    /// Nothing: the change is forced.
+    /// No condition is checked: the change is forced.
     Nothing,
     /// A majority of the new voting members participates at present.
     Majority,
@@ -78,7 +79,7 @@ fn absences(absent: &[(MemberId, Absence)]) -> String {
 /// [`submit`](Self::submit).
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// The number of the configuration on which the caller has based its list.
+    /// The number of the configuration that this change replaces.
     number: u32,
     present: Arc<MemberSet>,
     /// The proposed members.
@@ -87,7 +88,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// A change from the configuration with this number and these members.
+    /// Creates a change from the `present` members of configuration `number` to the new `members`.
     ///
     /// # Errors
     /// When the set cannot be used, or the version is below 3 [HARD-568].
@@ -127,7 +128,7 @@ impl Change {
         self.present.get(node.id).is_some_and(|known| is_same_place(known, node))
     }
 
-    /// The old entries of the members that move. Empty unless the caller has to check who answers at the old addresses.
+    /// Returns each moving member with its old address. Returns nothing unless the check is `Check::Moved`.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
         let moved = self.members.nodes.iter().filter(|node| self.check == Check::Moved && !self.keeps(node));
         moved.filter_map(|node| self.present.get(node.id))
@@ -163,8 +164,8 @@ impl Change {
         if !asks_all && self.added().next().is_none() {
             return Vec::new();
         }
-        // Existing members are asked too. One of them may still need the message that lets it vote from a new directory, and the added
-        // members cannot send that message.
+        // Query the existing members too. An existing member with a new directory may still be waiting for the right to vote, and the added
+        // members cannot grant that right.
         let connected = connected();
         let is_asked = |node: &&Node| match self.present.get(node.id) {
             Some(known) if node.id == own => asks_all && known != *node,
@@ -247,8 +248,9 @@ impl Change {
         }
     }
 
-    /// Returns the answers for a second [`review`](Self::review), if a member with a new directory has not received the [message that lets
-    /// it vote](crate::engine::Engine::introductions). That member might not get the right to vote, so it counts as silent.
+    /// Returns the replies for a second [`review`](Self::review), or `None` if no second review is needed. `told` lists the members that
+    /// received their [introduction](crate::engine::Engine::introductions), which grants the right to vote. Any other member with a new
+    /// directory may be unable to vote, so its reply is removed.
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
         let is_untold = |(member, answer): &Probe| {
@@ -259,7 +261,7 @@ impl Change {
         (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
     }
 
-    /// Refuses a member whose release could not read the logs of the set, or would count non-voting members as voters.
+    /// Refuses the change if the set needs pipelining or non-voting members, and a member's release lacks that feature.
     fn check_releases(&self, state: &NodeState, probes: &[Probe]) -> Result<(), ChangeRefused> {
         let needed = [
             (state.progress.is_pipelining(), Announcement::LINKS, "several votes in flight"),
@@ -277,9 +279,11 @@ impl Change {
         Ok(())
     }
 
-    /// Submits the change, unless an earlier change with non-voting members may still be executed. A sole voter stays primary across a
-    /// change and keeps its queue, so the later change would undo the earlier one. Sets without non-voting members queue their changes as
-    /// the legacy library does. `status` returns the engine's status.
+    /// Submits the change, unless an earlier change that involves non-voting members is still pending. `status` returns the engine's
+    /// status.
+    ///
+    /// Without that check, the later change could undo the earlier change, because a sole voter stays primary across a change and keeps its
+    /// queue. Sets without non-voting members queue their changes as the legacy library does.
     ///
     /// # Errors
     /// When the replica accepts no change at present.
@@ -296,7 +300,7 @@ impl Change {
         // Call `status` without the lock: it waits for the event loop, where a diagnostic log handler may be calling this function too.
         let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
         let mut last = last.lock();
-        // An earlier change that was not committed ends with its term, so it does not block a later term.
+        // Allow one change per term. An uncommitted change is dropped when its term ends, so it does not block later terms.
         let is_next = term.is_some_and(|term| term.0 == self.number && *last < Some(term));
         if (is_guarded || follows_one(*last)) && !is_next {
             return Err(Refused::NotPrimary);
@@ -313,7 +317,7 @@ fn has_non_voting(members: &MemberSet) -> bool {
     members.nodes.iter().any(|node| !node.is_voting())
 }
 
-/// Refuses the change if `check` does not allow the `absent` members, which would not participate.
+/// Decides whether the change may proceed although the `absent` members would not participate. `check` sets how strict the decision is.
 fn judge(
     present: &MemberSet,
     members: &MemberSet,

@@ -15,7 +15,7 @@ use crate::types::Instant;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
 const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a source may send only keep-alives before the primary is also asked for a copy, even if the primary must pause to make it.
+/// If a source sends only keep-alives for this long, the primary must also supply a copy, even if that pauses its execution.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 
 /// The attempts to copy one state from sources of the type `S`.
@@ -42,21 +42,21 @@ struct Attempt<S> {
     heard_at: Instant,
     /// The progress of the copy, in the unit of `Watch::steps`.
     steps: u64,
-    /// Since when the copy has made progress without a stall.
+    /// The start of the current period of uninterrupted progress.
     moves_since: Instant,
     /// No further source is asked before this time.
     is_alone_until: Instant,
 }
 
 impl<S: Copy + PartialEq> Attempts<S> {
-    /// `timeout` is the receive timeout.
+    /// Creates a tracker with no attempts. `timeout` is the receive timeout.
     #[must_use]
     pub fn new(timeout: Duration) -> Attempts<S> {
         let (round, stalled) = (VecDeque::new(), VecDeque::new());
         Attempts { timeout, round, next_round: Instant(0), stalled, running: Vec::new(), moved_at: None }
     }
 
-    /// For how long no copy has made progress.
+    /// Returns the time since any attempt last made progress.
     #[must_use]
     pub fn standstill(&self, now: Instant) -> Duration {
         now.since(self.moved_at.unwrap_or(now))
@@ -79,7 +79,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
         let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
         let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
         let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
-        // A source that has stalled before does not delay the next source by another timeout.
+        // If this source has stalled before, ask the next source at once instead of waiting for another timeout.
         let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
         let is_at_work = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
         let watch = Arc::new(Watch::new(is_at_work && self.standstill(now) < SPARES_PRIMARY));
@@ -106,8 +106,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
     }
 
-    /// An attempt that has made steady progress for a whole timeout cancels the attempts that have received less. So the leading attempt is
-    /// never cancelled by another, and a source that only trickles does not cancel an attempt that is catching up.
+    /// Updates each attempt's progress. Once an attempt has made steady progress for a whole timeout, all attempts that are behind it are
+    /// cancelled. Requiring steady progress keeps a trickling source from cancelling an attempt that is catching up.
     fn note_progress(&mut self, now: Instant) {
         let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
         for attempt in &mut self.running {
@@ -121,7 +121,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
             if steps > attempt.steps || watch.is_busy() {
                 attempt.is_alone_until = now + self.timeout;
-                // Only bytes of the state count as progress. The receiver is also busy while it reads a refusal.
+                // Require some bytes of the state, because `is_busy` is also true while the receiver reads a refusal.
                 if steps > 0 {
                     *moved_at = now;
                 }
@@ -138,8 +138,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
-    /// Limits how many stalled sources that are not in `present` are remembered. A few are kept, because a replica that has sent an
-    /// invitation may become a source again.
+    /// Removes the oldest entries of `stalled` that are no longer among the `present` sources. A few such entries are kept, because a
+    /// replica becomes a source again when it repeats its invitation.
     fn forget_former(&mut self, present: &[S]) {
         let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
         let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);
@@ -150,8 +150,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         });
     }
 
-    /// Cancels silent attempts. A source without keep-alives may run an earlier release, so its oldest attempt stays open for longer. The
-    /// source is asked again meanwhile, because that connection may be dead.
+    /// Cancels the attempts that have timed out. A source that sends no keep-alives may run an earlier release, so the oldest attempt on
+    /// that source gets a longer timeout. The source is retried meanwhile, in case the oldest connection is dead.
     fn give_up_silent(&mut self, now: Instant) {
         for (at, attempt) in self.running.iter().enumerate() {
             let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);

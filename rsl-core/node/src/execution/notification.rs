@@ -4,8 +4,9 @@ use crate::engine::{AbortReason, Command, Fate};
 use crate::shared::{Cookie, Refused};
 use crate::types::Decree;
 
-/// A callback without a result. Role changes, the aborts that they cause, and bootstraps are delivered in order with the decrees. They run
-/// on the thread that also passes the engine's questions to the application, so they overlap neither a decree nor a question [API-61].
+/// A callback to the application that returns no result. Role changes, their aborts, and bootstraps are delivered in order with the
+/// decrees. The same thread runs these callbacks and the engine's queries to the application. So they overlap neither a decree nor a query
+/// [API-61].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notification {
     /// A request was aborted. If it is executed after all, that happens without its cookie.
@@ -50,7 +51,7 @@ pub(super) fn aborts(commands: Vec<Command>, why: Refused) -> impl Iterator<Item
             requests.into_iter().map(|request| Notification::Abort(Cookie(request.token.0), why)).collect()
         }
         Command::ChangeConfiguration { token, .. } => vec![Notification::AbortChange(Cookie(token.0), why)],
-        // No application call waits for the other commands.
+        // The other commands have no waiting caller, so they need no abort.
         _ => Vec::new(),
     })
 }

@@ -8,7 +8,7 @@ use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// While votes are being fetched, at most this many bytes of the newest ones wait to be executed.
+/// While the replica fetches log entries, execution holds back up to this many bytes of the newest entries.
 const READ_AHEAD_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub enum Due {
     End,
 }
 
-/// Who performs a step at present.
+/// The thread that is currently performing a step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Performer {
     #[default]
@@ -121,7 +121,7 @@ pub struct ExecutionOrder {
     reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
     gap: bool,
-    /// Whether this replica is primary after all queued jobs.
+    /// True if the most recently queued role change makes this replica primary.
     primary: bool,
     /// Whether the loop has ended. No job then waits for a decision of the engine.
     is_engine_gone: bool,
@@ -246,12 +246,12 @@ impl ExecutionOrder {
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
             || state.service.execution_record.is_watching()
-            // Without a snapshot, sending the state blocks execution until the copy is complete.
+            // The event loop must not block, and a state transfer without a snapshot blocks execution until it completes.
             || state.stored.sending.is_locked()
         {
             return None;
         }
-        // No other work comes before the first queued job, but that job itself may have to wait.
+        // The first queued job is next in line, but `decide` may still hold it back.
         let Due::Step(step) = self.decide(state) else { return None };
         self.performer = Performer::Loop;
         Some(step)
@@ -280,8 +280,8 @@ impl ExecutionOrder {
         if !has_loop {
             self.hold = false;
             self.asked = None;
-            // An unfinished fetch may have missed an order to skip a command, so the queued decrees are not executed
-            // until the replica restarts.
+            // The interrupted fetch may have stopped just before an entry that skips a queued command. So the queued decrees are not
+            // executed until the replica restarts.
             self.gap |= std::mem::take(&mut self.reads_ahead);
             self.saves.clear();
         }
@@ -307,8 +307,8 @@ impl ExecutionOrder {
         if self.reach() {
             return Due::Notifications;
         }
-        // Only decrees wait for the engine; a waiting notification could deadlock. To decide on a checkpoint, the engine may need the
-        // application's answer to a question that is queued after that notification.
+        // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint decision may depend on a callback
+        // that is queued behind the notification.
         let is_near = self.reads_ahead
             && self.bytes < self.limit.min(READ_AHEAD_BYTES)
             && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
@@ -439,7 +439,7 @@ impl ExecutionOrder {
         !self.stopping && !self.is_engine_gone
     }
 
-    /// Whether execution has ended, or is blocked by another save until the current save ends.
+    /// Returns true if execution cannot advance during the current save, because it has ended or a second save is queued.
     #[must_use]
     pub fn stands_at_save(&self) -> bool {
         !self.saves.is_empty() || !self.has_loop() || self.gap

@@ -23,7 +23,7 @@ pub struct Restoring<'a> {
     executor: Executor<'a>,
     /// The directory with the checkpoints.
     directory: &'a Path,
-    /// Whether the application is asked for the position of a state on disk, and how the replica resumes from that position.
+    /// True if the restore may continue from a state on disk. False for an offline replay.
     resumes: bool,
     resume: Option<Resume>,
     provenance: Provenance,
@@ -47,7 +47,8 @@ impl<'a> Restoring<'a> {
         Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
     }
 
-    /// Whether the application gets the checkpoint. A state on disk may not need it, and a state under repair never gets it.
+    /// Returns whether the application must load the checkpoint. A state on disk may already be recent enough, and no checkpoint is loaded
+    /// while a repair is pending.
     fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host, .. } = self.executor;
         let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
@@ -90,7 +91,8 @@ impl<'a> Restoring<'a> {
         }
     }
 
-    /// Whether the application has to wait for a repair. `reached` is the last decree in the state that it would load [V7-50] [V7-52].
+    /// Returns whether the application must wait for a repair instead of loading its local state. That state ends at decree
+    /// `reached` [V7-50] [V7-52].
     fn is_under_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
         state.service.execution_record.pass(reached);
@@ -188,8 +190,8 @@ impl RestoreTarget for Restoring<'_> {
 impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
-        // Commands before the last fork of the history need no check for unknown fields, because the operator has restored or recovered
-        // them for this build [V7-53].
+        // The history forks when an operator restores or recovers the set. The operator did that for this build, so commands before the
+        // last fork are not checked for unknown fields [V7-53].
         if let Some(fork) = directory.lineage.as_ref().and_then(|lineage| lineage.forks.last()) {
             self.executor.state.service.note_readable(fork.decree.next());
         }

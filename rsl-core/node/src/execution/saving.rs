@@ -33,7 +33,7 @@ impl Executor<'_> {
     ) -> Performed {
         if !self.state.allows_saving() {
             self.end_save(SaveOutcome::Refused);
-            // The application may have allowed saving again before the engine gets the refusal, so the permission is repeated.
+            // The refusal turns saving off in the engine. If the application has re-enabled saving meanwhile, tell the engine again.
             if self.state.allows_saving() {
                 self.driver.post(Event::Command(Command::AllowSaveState(true)), true);
             }
@@ -95,7 +95,8 @@ impl Executor<'_> {
         None
     }
 
-    /// Returns the draft if it must wait for an agreed digest. Otherwise publishes or discards it, and returns the result as `Err` [V7-58].
+    /// Returns `Ok(draft)` while the checkpoint must wait for the members to agree on a digest. Otherwise publishes or discards the
+    /// checkpoint, and returns that final outcome as `Err` [V7-58].
     fn hold_or_publish(
         &self,
         request: &SaveRequest,
@@ -106,7 +107,7 @@ impl Executor<'_> {
         if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
             return Err(files.publish(draft));
         }
-        // Do not wait if the next save blocks execution, because execution would never reach the awaited digest.
+        // Keep waiting only if execution can advance. If a second save blocks execution, the digest would never be reached.
         let is_wrong = self.state.differs() || self.state.service.verdict().is_some();
         if !self.state.order.lock().stands_at_save() && !is_wrong {
             return Ok(draft);
@@ -176,7 +177,7 @@ impl Executor<'_> {
     ) -> io::Result<Vote> {
         let executed = self.state.progress.executed();
         if request.at != executed || self.state.order.lock().has_gap() {
-            // The checkpoint would be named after another decree than the one that the state has reached.
+            // Fail, because the decree in the checkpoint's file name would not match the saved state.
             return Err(io::Error::other(format!("the state is at decree {executed} already")));
         }
         if self.is_state_ahead() {

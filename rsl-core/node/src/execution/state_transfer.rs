@@ -20,13 +20,14 @@ use crate::wire::codec::{Reader, put_ballot};
 
 /// The maximum number of bytes that are read after a state.
 const LONGEST_TRAILER: u64 = 4096;
-/// How long a copied state that came without a ballot is kept until its decree is known to be committed. The wait is limited, because the
-/// commit may need this replica's vote.
+/// If the source sent no ballot, the replica waits this long for the copy's decree to commit, and then discards the copy. Waiting forever
+/// could deadlock, because the commit may need this replica's vote.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
-/// A state on disk between two decrees. Without a snapshot of the application, execution waits until this is dropped.
+/// A consistent view of the application's state, taken between two decrees. If the application offers no snapshot, execution pauses until
+/// this value is dropped.
 pub struct WholeState<'a> {
     /// The last decree that the state contains.
     pub decree: Decree,
@@ -41,7 +42,7 @@ pub struct WholeState<'a> {
 pub enum Recipient {
     /// A member, which needs the state after this decree or a later one.
     Member(Decree),
-    /// Like `Member`, but another source is already preparing a copy for that member.
+    /// Like `Member`, but the request is only a fallback: another source is already preparing a copy.
     Spare(Decree),
     /// A backup, which also takes the list of members from the answer.
     Backup,
@@ -73,7 +74,7 @@ pub enum CopyStep {
     Discard,
 }
 
-/// Where the copy of a state belongs in the history.
+/// The log position of a copied state.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyPosition {
     decree: Decree,
@@ -83,10 +84,11 @@ pub struct CopyPosition {
 }
 
 impl CopyPosition {
-    /// Decides what to do with a copied state that was completed `waited` ago. A replica cannot restart with a state
-    /// that is ahead of its log, so the log must first have final votes up to the copy's decree. A vote is final if it
-    /// is known to be committed, or its ballot is at least the source's promise. The second case is needed because the
-    /// set may commit nothing more until this replica has its state.
+    /// Decides whether to load, keep or discard a received copy. `waited` is the time since the copy arrived.
+    ///
+    /// A replica cannot restart if its state is ahead of its log. So the copy is loaded only when the log entries up to the copy's decree
+    /// are final. An entry is final if it is known to be committed, or if its ballot is at least the source's promised ballot. The second
+    /// rule avoids a deadlock: the set may be unable to commit until this replica has a state.
     #[must_use]
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
         let CopyPosition { decree, promised } = self;
@@ -116,8 +118,8 @@ impl<'a> Executor<'a> {
         let turn =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
-        // After a restart, the state may contain decrees that execution has not reached. Waiting for execution could block forever, because
-        // a commit may need the vote of the member that waits for this copy.
+        // After a restart, the state may be ahead of execution. Use the state's decree instead of waiting for execution to catch up.
+        // Waiting could deadlock, because the next commit may need the recipient's vote.
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
         let at_least = match recipient {
@@ -139,9 +141,12 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
-            // A backup records the members, so they must not change between the executed decree and `decree`. That holds if the log is
-            // complete and no committed decree awaits execution: a starting replica executes every decided change, and no vote follows an
-            // undecided change. A copied state may end at an undecided change, but that change has no requests, and the backup omits it.
+            // The state is ahead of execution, but the backup records the members as of the executed decree. That is correct only if no
+            // membership change lies in between.
+            //
+            // A complete log with no committed decree left to execute guarantees this: startup executes every committed change, and no
+            // entry follows an uncommitted change. A copied state may end at an uncommitted change, but that entry has no requests, and the
+            // backup omits it.
             let (executed, has_whole_log) =
                 (state.progress.executed(), state.stored.promised.lock().is_some());
             if state.progress.passed() > executed {
@@ -208,13 +213,13 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Whether the replica still needs a copy that is in progress.
+    /// Returns whether a state transfer to this replica should continue. It should not once the replica is stopping.
     #[must_use]
     pub fn wants_state(&self) -> bool {
         self.state.order.lock().has_loop()
     }
 
-    /// What a replica that lacks its state sends to each of its [sources](crate::ReplicaNode::state_sources) in turn.
+    /// Builds the request that asks one of the [sources](crate::ReplicaNode::state_sources) for a copy of its state.
     #[must_use]
     pub fn state_request(&self, receive_timeout: Duration, watch: &Watch) -> Request {
         Request::copy(Some(self.needed_decree()), receive_timeout, watch.is_spare())
@@ -225,7 +230,7 @@ impl<'a> Executor<'a> {
         self.state.progress.executed().max(self.state.service.needed_decree())
     }
 
-    /// Reads the answer, and keeps the state that follows it in a file.
+    /// Reads the source's reply from `stream`, and writes the received state to a temporary file.
     ///
     /// # Errors
     /// When the source refuses, or the copy is incomplete.
@@ -243,7 +248,7 @@ impl<'a> Executor<'a> {
                     .map_err(io::Error::other)?;
                 // Only a `Replicated` is sure to read the file once and in order: it can neither seek nor open the path.
                 if let Some(traits) = self.state.service.traits.get() {
-                    // The source may not have reported its version yet [V7-63].
+                    // Check the version in the copy itself, because the source may have been chosen before it reported its version [V7-63].
                     if saved_by(&mut file.reader)? > traits.version {
                         return Err(io::Error::other(
                             "it runs a newer build, whose state this member cannot load",

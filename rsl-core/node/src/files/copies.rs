@@ -15,7 +15,8 @@ use super::Files;
 
 /// How long the source keeps a checkpoint after a transfer of it was interrupted.
 const RESUME_WINDOW: Duration = Duration::from_secs(120);
-/// The member id in the ballot that marks a request to resume a copy. The ballot number and the configuration hold the offset.
+/// A request to resume a copy carries this marker as the member id of its ballot. The request's ballot number and configuration number
+/// together encode the byte offset.
 const RESUME_MARKER: &str = "RSLresume";
 
 #[derive(Debug, Default)]
@@ -24,11 +25,12 @@ pub(super) struct Copies {
     turn: Mutex<()>,
     /// The partial copy, and whether its source has answered the last attempt.
     partial: Mutex<Option<(PartialCopy, bool)>>,
-    /// For each checkpoint: the number of transfers that are sending it, and until when it is kept after they end.
+    /// Protects checkpoints from deletion during transfers. Each value holds the number of running transfers, and the deadline for resuming
+    /// an interrupted transfer.
     lent: Mutex<BTreeMap<Decree, (u32, Duration)>>,
 }
 
-/// What has happened to a transfer at its source.
+/// An event in an outgoing checkpoint transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sending {
     /// The transfer begins.
@@ -46,8 +48,8 @@ impl Copies {
 }
 
 impl Files {
-    /// Changes a request for a checkpoint so that it resumes the partial copy, if that copy is still useful. `after` is the end of this
-    /// replica's log, if the copy is to replace its state. Returns the source and the size. Does not wait for the disk.
+    /// Rewrites a checkpoint request so that it resumes the partial copy, if that copy is still useful. Returns the address to fetch from,
+    /// and the checkpoint's size. If `after` is set, the partial copy is useful only if it is newer than that decree. Does no disk I/O.
     pub(crate) fn resume(
         &self,
         request: &mut Header,
@@ -120,7 +122,7 @@ impl Files {
         }
     }
 
-    /// For a request that resumes a copy: the bytes to send first, and the offset in the checkpoint from which the rest follows.
+    /// Handles a request to resume a copy. Returns the prefix of the reply, and the file offset at which sending continues.
     pub fn rest_for(&self, request: &Header) -> Option<([u8; 16], u64)> {
         let is_asked = request.ballot.member.as_bytes() == RESUME_MARKER.as_bytes()
             && Some(request.decree) <= self.current_checkpoint();

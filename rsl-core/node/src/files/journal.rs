@@ -30,7 +30,8 @@ pub trait Releaser {
     /// Begins to release a file.
     fn begin(&mut self, full: FullJournal);
 
-    /// Waits for the file of the last [`begin`](Self::begin). `None` if there is no such file, or its release has failed.
+    /// Waits until the file passed to [`begin`](Self::begin) is released, and returns it for reuse. Returns `None` if no release was
+    /// started, or if the release failed.
     fn finish(&mut self) -> Option<SpareJournal>;
 }
 

@@ -105,7 +105,7 @@ impl FileSettings {
     }
 }
 
-/// The checkpoints of a replica: the newest one, and what was done since the start.
+/// Statistics about a replica's checkpoints since startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Checkpoints {
     /// Decree, size in bytes, and time of the newest checkpoint.
@@ -125,7 +125,7 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Adds a checkpoint that was saved or copied since `started`.
+    /// Records a new checkpoint in the statistics. `started` is the time at which the save or copy began.
     fn made(&mut self, info: &CheckpointInfo, timer: &dyn Timer, started: Duration) {
         self.time += timer.elapsed().saturating_sub(started);
         self.newest = Some((info.decree, info.size, timer.date()));

@@ -58,13 +58,13 @@ impl Files {
         let lost: Vec<FileName> = files.filter(is_lost).map(|(name, _)| name).collect();
         let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
-        // A clean-up may have deleted the files because a newer checkpoint is about to become the current one.
+        // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that checkpoint becomes current.
         let is_replaced =
             listing.checkpoints.iter().any(|later| *later > own && !self.skipped.contains(later));
         if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
     }
 
-    /// Whether a restarted replica could replay the logs up to this decree, from an older checkpoint or from the beginning.
+    /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older checkpoint or from the beginning.
     fn leads_to(&self, decree: Decree, listing: &Listing) -> bool {
         let (from, mut chain) =
             (listing.checkpoints.iter().copied().rfind(|older| *older < decree), self.chain.lock());

@@ -52,7 +52,8 @@ impl<T> MakingRoom<'_, T> {
         self.unchecked += bytes;
         if self.unchecked >= SPACE_CHECK_BYTES {
             self.unchecked = 0;
-            // A checkpoint may use the reserve: once it is complete, the previous checkpoint and the older logs can be deleted.
+            // Continue even if no space can be freed. A checkpoint may use the reserved space, because completing it makes older files
+            // deletable.
             self.files.make_room(bytes as u64);
         }
     }

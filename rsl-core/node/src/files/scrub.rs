@@ -53,7 +53,7 @@ impl ReadAt for Slow<'_> {
         let count = self.file.read_at(offset, into)?;
         let mut left = Duration::from_secs(1).mul_f64(count as f64 / SCRUB_RATE as f64);
         while !left.is_zero() && (self.is_running)() {
-            // The pause for a long record is split, so that a shutdown does not wait for all of it.
+            // Sleep in short intervals, so that a long pause does not delay a shutdown.
             let pause = left.min(Duration::from_millis(100));
             self.timer.sleep(pause);
             left -= pause;

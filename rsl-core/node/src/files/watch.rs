@@ -24,12 +24,14 @@ impl Watch {
         Watch { is_spare, ..Watch::default() }
     }
 
-    /// Whether another source is already preparing a copy, so that this source need not pause the set for one.
+    /// Returns true if this attempt is only a fallback, because another source is already preparing a copy. The source of a fallback need
+    /// not pause the set.
     pub const fn is_spare(&self) -> bool {
         self.is_spare
     }
 
-    /// Counts what is read from `stream`, and fails when the attempt has ended. The reads of `stream` have to time out soon.
+    /// Wraps `stream` in a reader that counts the received bytes, and fails once the attempt has ended. `stream` must have a short read
+    /// timeout.
     pub fn reader<'a>(&'a self, stream: impl Read + 'a) -> impl Read + 'a {
         Watched(stream, self)
     }

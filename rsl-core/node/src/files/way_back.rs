@@ -39,7 +39,7 @@ impl Files {
         };
         for &decree in listing.checkpoints.iter().rev() {
             let is_known = self.way_back_checkpoint() == Some(decree);
-            // The known checkpoint is not read again, so that a disk error cannot end its protection from deletion.
+            // Do not reread the current rollback checkpoint. Otherwise a read error would make it eligible for deletion.
             if is_known || is_of_newer_build(decree) == Some(false) {
                 let size = listing.size(FileName::Checkpoint(decree));
                 return self.set_way_back(Some(CheckpointInfo { decree, size }));
@@ -90,8 +90,8 @@ impl Files {
         Some((*self.way_back.lock())?.checkpoint?.decree)
     }
 
-    /// The older checkpoint and logs that other members are offered in place of the newest checkpoint. `None` if the logs do not continue
-    /// from an intact earlier state.
+    /// Returns the rollback checkpoint and its logs, which this replica offers to other members instead of the newest checkpoint. Returns
+    /// `None` if the rollback checkpoint is damaged, or the logs do not reach back to it.
     pub(crate) fn offered(&self) -> Option<LogRange> {
         let CheckpointInfo { decree, size } =
             (*self.way_back.lock())?.checkpoint.unwrap_or(CheckpointInfo { decree: Decree::ZERO, size: 0 });
@@ -99,7 +99,7 @@ impl Files {
             return None;
         }
         let first = self.index.first_served().filter(|first| *first <= decree.next())?;
-        // Older logs may hold votes that were never chosen.
+        // Offer only the entries after the checkpoint, because older logs may hold entries that were never committed.
         let min_decree_in_log = if decree == Decree::ZERO { first } else { decree.next() };
         Some(LogRange { min_decree_in_log, checkpointed_decree: decree, checkpoint_size: size })
     }

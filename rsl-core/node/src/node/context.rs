@@ -1,4 +1,4 @@
-//! What all parts of a node read, and where they leave their input for the engine.
+//! The context that all parts of a node share. It also collects their events for the engine.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) struct Context {
     pub(super) events: Vec<Event>,
     /// The next turn is due at once, and passes the state of the connections to the engine.
     pub(super) wants_links: bool,
-    /// Until this time the replica leaves elections to the other members [HARD-321].
+    /// The replica does not try to become primary before this time [HARD-321].
     pub(super) abstains_until: Instant,
     pub(super) metadata: DirectoryMetadata,
     pub(super) absences: Absences,

@@ -41,8 +41,8 @@ pub(super) struct Dispatcher {
     pub(super) output: Output,
     /// The primary, as last reported to the driver. `None` before the first report.
     pub(super) primary: Option<MemberId>,
-    /// The first member set is being written. Until it is durable, the engine would refuse votes, and the replica would then have to copy a
-    /// checkpoint. So messages wait in their sockets.
+    /// True while the initial members are being persisted. No messages are read meanwhile: the engine would reject incoming log entries,
+    /// and the replica would then have to copy a checkpoint.
     pub(super) is_persisting: bool,
 }
 
@@ -172,8 +172,8 @@ impl Dispatcher {
         }
     }
 
-    /// Accepts messages without asking the application. Returns the answers to the core's questions about them, if there were any. An
-    /// acknowledgement is then ready as soon as its record is durable.
+    /// Answers the core's `AcceptMessage` queries with yes, without calling the application, so that acknowledgements wait only for the log
+    /// write. Returns the answers as events, or `None` if there was no query.
     pub(super) fn accept_messages(&mut self) -> Option<Vec<Event>> {
         let mut answers = Vec::new();
         self.output.effects.retain(|effect| {
@@ -222,7 +222,7 @@ pub(super) fn log_failed(error: &LogWriteError) -> Action {
     Action::Stop(StopReason::LogFailed(error.to_string()))
 }
 
-/// The events for the core's last turn: the waiting commands, whose callers need an answer, and the stop.
+/// Returns the core's final events: the pending commands, followed by `Stop`. The commands are kept because their callers need a reply.
 pub(super) fn last_events(mut events: Vec<Event>, reason: &StopReason) -> Vec<Event> {
     events.retain(|event| matches!(event, Event::Command(_)));
     events.push(Event::Command(Command::Stop(reason.clone())));

@@ -20,7 +20,8 @@ use crate::types::{Decree, Instant, MemberId};
 #[derive(Default)]
 pub(super) struct Rest {
     applies: Vec<Apply>,
-    /// Questions for addresses and `CanBecomePrimary`, which must follow the notification of a bootstrap or a demotion.
+    /// The `Resolve` and `CanBecomePrimary` actions. They are deferred, because the application must first be notified of a bootstrap or a
+    /// demotion.
     later: Vec<Action>,
     batch: Batch,
     /// The lowest decree of a vote in the batch.
@@ -30,7 +31,7 @@ pub(super) struct Rest {
 }
 
 impl Dispatcher {
-    /// Adds the actions that follow the messages of a turn. The node has flushed those messages.
+    /// Appends the actions that were deferred in `rest`. The node calls this after it has flushed its outgoing messages.
     pub(super) fn order_rest(
         &mut self,
         now: Instant,

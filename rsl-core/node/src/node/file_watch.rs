@@ -11,21 +11,25 @@ use crate::format::FileName;
 use crate::storage::Whereabouts;
 use crate::types::{Decree, Instant, RareBranch};
 
-/// The time between two checks of the files: normally, while an operator may vouch, and while the application makes progress.
+/// The normal interval between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
+/// The interval between checks while the replica may be waiting for `rsl vouch`.
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
+/// The minimum interval between checks that persist the application's progress.
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct FileWatch {
-    /// When the last check began. `noted_at` counts only the checks that recorded new progress of the application.
+    /// The start time of the last check.
     checked_at: Instant,
+    /// The start time of the last check that persisted new progress of the application.
     noted_at: Option<Instant>,
     is_checking: bool,
     /// The missing files that the replica needs to restart.
     lost: Vec<FileName>,
     is_gone: bool,
-    /// Set while a new checkpoint has to replace the lost files. The inner value is the current checkpoint when the repair began.
+    /// `Some` while the replica waits for a new checkpoint to replace the lost files. Holds the checkpoint that was current when the repair
+    /// began.
     repairs_after: Option<Option<Decree>>,
     has_repaired: bool,
 }
@@ -39,7 +43,7 @@ impl FileWatch {
         self.repairs_after.is_some()
     }
 
-    /// Why the replica could not restart.
+    /// Returns a message for the operator if the directory, or a file that a restart needs, has been deleted.
     pub(super) fn problem(&self) -> Option<String> {
         let names = || self.lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let what = match self.repairs_after {
@@ -141,12 +145,12 @@ impl FileWatch {
         renews
     }
 
-    /// Starts to replace the lost files, and returns whether it did. The newest log is always replaced. A checkpoint or an older log is
-    /// replaced only once between restarts, because the service itself may be moving those files away.
+    /// Starts a repair of the lost files if one is needed, and returns true in that case. The newest log is always replaced. Checkpoints
+    /// and older logs are replaced only once until the next restart, because the service itself may be moving them away.
     fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
-        // The newest log may begin before the decree in its file name [V7-21]. To restart, the replica needs a checkpoint
-        // that reaches that decree.
+        // The newest log may contain decrees below the number in its file name [V7-21]. A restart still needs a checkpoint that reaches
+        // that number.
         let newest = cx.files.index().files().last().map(|log| log.name);
         let is_news = |name: &FileName| !self.lost.contains(name);
         let has_lost_newest =

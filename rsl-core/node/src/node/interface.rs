@@ -19,7 +19,7 @@ use crate::wire::{Announcement, Message};
 pub enum NodeEvent {
     /// A message has arrived at the packet port, with the announcement after it. The engine gets it unless it comes from another set.
     Packet(Origin, Message, Option<Box<Announcement>>),
-    /// An event that only the engine acts on.
+    /// An event to pass to the engine.
     Engine(Event),
     /// The result of one or more [`Action::Write`].
     Written(Result<Written, LogWriteError>),
@@ -49,7 +49,7 @@ pub trait Environment {
     /// The connections to the peers of the last [`Action::Peers`].
     fn links(&self) -> Vec<PeerLink>;
 
-    /// Whether a peer is connected whose answers have carried no announcement.
+    /// Returns whether any connected peer looks like a legacy member, because none of its replies carried an `Announcement`.
     fn has_legacy_peers(&self) -> bool;
 }
 
@@ -80,7 +80,7 @@ pub enum Action {
     GiveBack(Vec<(Write, Fate)>),
     /// Ask the application this question after the queued notifications, and reply with [`Event::Answered`].
     Ask(QuestionId, Question),
-    /// The application may be asked for the addresses of the new peers, after the notifications so far.
+    /// After the queued notifications, the driver may ask the application to resolve the addresses of the new peers.
     Resolve,
     /// The consistent reads up to this token may run once this decree is executed.
     ReadIndex(ReadToken, Decree),
@@ -98,7 +98,7 @@ pub enum Action {
     Write {
         /// The log records of this iteration of the event loop.
         batch: Batch,
-        /// The next vote may begin before this one ends, so the loop should not block on the disk.
+        /// True if the next log entry may be proposed before this one commits. The event loop should then not block on the write.
         is_urgent: bool,
     },
     /// Something that readers, statistics and checks may want to know.
@@ -124,7 +124,7 @@ impl Action {
     }
 }
 
-/// A fact on which nothing in the protocol depends.
+/// An informational event. The protocol does not depend on it.
 #[derive(Debug)]
 pub enum Observation {
     /// The replica's role has changed.
@@ -133,7 +133,7 @@ pub enum Observation {
     Primary(MemberId),
     /// The first request of a vote was queued for this long.
     Queued(Duration),
-    /// A vote of this replica was chosen after this time.
+    /// The commit latency of a log entry that this replica proposed.
     Voted(Duration),
     /// A report of the engine. It is already in the diagnostic log.
     Report(Report),

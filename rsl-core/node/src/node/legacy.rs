@@ -25,7 +25,7 @@ use crate::types::{Instant, MemberId, MemberSet, Position};
 use crate::wire::Message;
 use crate::wire::admin::{Edit, Findings, Wanted};
 
-/// The methods of [`Consensus`] that this node calls, as a trait object. So no driver is generic.
+/// The subset of [`Consensus`] that this node calls. It is used as a trait object, so that drivers need no type parameter.
 pub(super) trait DynCore: Send {
     fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output);
     fn deadline(&self) -> Option<Instant>;

@@ -27,7 +27,7 @@ use crate::wire::admin::{Findings, Wanted};
 
 /// The minimum interval between status queries for consistent reads while legacy members, which log each query, are connected.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a replica that has lost its identity listens for its set before it may lead.
+/// A replica that has lost its identity file may not become primary for this long after startup, so that it can first hear from its set.
 const LISTENING_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -45,8 +45,9 @@ pub(crate) struct Member {
     scrub: Option<Schedule>,
     /// The reason for which the replica restarts at the end of this turn.
     restart: Option<StopReason>,
-    /// The values of these two conditions, as last reported to the engine.
+    /// Whether legacy peers are connected, as last reported to the engine.
     has_legacy_peers: bool,
+    /// The value of the last `Event::AwaitsIdentity`.
     awaits_identity: bool,
 }
 
@@ -100,7 +101,8 @@ impl Member {
         }
     }
 
-    /// Tells the engine the conditions that hold for the whole turn. They precede the turn's other events.
+    /// Tells the engine about current conditions, such as whether it may pipeline. These events are queued ahead of all others, so that
+    /// they apply to the whole iteration of the event loop.
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let (Turn { now, environment, .. }, identity) = (turn, &mut self.identity);
         if cx.metadata.is_vouched {
@@ -158,7 +160,8 @@ impl Member {
         cx.wants_links = true;
     }
 
-    /// Completes a request for votes or a checkpoint, so that the source can check set and history, and resume an earlier copy.
+    /// Fills in an outgoing request for log entries or a checkpoint. The added fields let the source verify this replica's set and history,
+    /// and resume an interrupted copy.
     fn prepare_fetch(
         &mut self,
         cx: &Context,
@@ -175,7 +178,8 @@ impl Member {
             }
             Message::FetchCheckpoint(header) => {
                 if let FetchKind::Checkpoint { decree, size, .. } = kind {
-                    // For a primary, any checkpoint will do. In other roles the copy replaces the state, so it must be newer than the log.
+                    // A primary only stores the copied checkpoint, so any decree will do. Other roles load the checkpoint, so it must be
+                    // newer than their log.
                     let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
                     (*from, *size) = cx.files.resume(header, *from, *size, after);
                     *decree = header.decree;
@@ -187,7 +191,7 @@ impl Member {
         }
     }
 
-    /// Answers whether this replica may become primary. `None` if the application has to decide.
+    /// Answers the engine's `CanBecomePrimary` query. Returns `None` if the application must answer instead.
     fn own_answer(&self, cx: &Context, now: Instant) -> Option<Answer> {
         // A replica that has lost its identity file must not lead: it would give the set a new identity, and it has also lost its recorded
         // list of members [V7-45].
@@ -199,7 +203,7 @@ impl Member {
         cx.state.progress.lacks_state().then(|| Answer::MayLead(cookie()))
     }
 
-    /// Takes an event other than the end of a write.
+    /// Handles any event except `NodeEvent::Written`.
     pub(super) fn take(
         &mut self,
         cx: &mut Context,
@@ -217,7 +221,7 @@ impl Member {
                 } else if super::dispatcher::checkpoint_in(&event)
                     .is_some_and(|decree| decree > cx.core.passed())
                 {
-                    // The copied checkpoint may contain a change of the members that this replica never executes.
+                    // Treat the copied checkpoint like a membership change, because it may skip over such a change.
                     self.summaries.differences.enter(&cx.members);
                 }
                 cx.events.push(event);

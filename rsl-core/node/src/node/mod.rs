@@ -74,7 +74,7 @@ pub struct NodeSettings {
     pub last_stop: Option<StopReason>,
     /// Where the clients of the service reach this member.
     pub client_address: Option<Bytes>,
-    /// A replica stops when its application has given other answers than those of a majority.
+    /// If true, the replica stops when its application's answers differ from those of a majority.
     pub stop_if_answers_differ: bool,
 }
 
@@ -94,7 +94,7 @@ impl From<Parameters> for NodeSettings {
 }
 
 impl NodeSettings {
-    /// Until when a replica that starts `now` leaves elections to the other members [HARD-321].
+    /// Returns the earliest time at which a replica that starts `now` may try to become primary [HARD-321].
     fn abstains_until(&self, now: Instant) -> Instant {
         match self.last_stop {
             Some(StopReason::Relinquished) => now + self.engine.election_delay,

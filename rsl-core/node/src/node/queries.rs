@@ -22,7 +22,7 @@ impl ReplicaNode {
         self.dispatcher.appends.are_pending() || self.cx.metadata.is_unwritten()
     }
 
-    /// Whether answers may be waiting for a small file to be written.
+    /// Returns whether outgoing replies may be held back until a metadata write is durable.
     pub const fn holds_messages(&self) -> bool {
         self.cx.metadata.is_unwritten()
     }
@@ -37,7 +37,7 @@ impl ReplicaNode {
         !self.dispatcher.is_persisting
     }
 
-    /// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
+    /// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead within an election delay.
     pub fn unready(&self, now: Instant) -> Option<String> {
         readiness::unready(&self.cx, self.member.trouble(&self.cx), now)
     }
@@ -48,7 +48,7 @@ impl ReplicaNode {
         self.member.trouble(&self.cx).difference
     }
 
-    /// Whether this replica has executed other requests than another member, and no majority agrees with this replica.
+    /// Returns true if this replica's executed requests differ from another member's, and no majority agrees with this replica.
     pub fn has_other_history(&self) -> bool {
         self.member.trouble(&self.cx).has_other_history
     }
@@ -126,7 +126,7 @@ impl ReplicaNode {
         learn_ports(links, self.cx.core.promised().member)
     }
 
-    /// The peers from which the application can have a checkpoint copied.
+    /// Returns the peers to ask when the application requests a copy of a checkpoint.
     pub fn checkpoint_sources(&self, links: Vec<PeerLink>) -> Sources {
         let peers = self.learn_ports(links);
         checkpoint_sources(&self.cx.state, self.cx.settings.engine.member, &self.cx.core.status(), peers)
@@ -144,14 +144,14 @@ impl ReplicaNode {
             absent.retain(|(other, _)| *other != member);
             absent.push((member, why));
         }
-        // The application hears of a new checkpoint before the engine does, and may add a member at once. So the engine's `NoCheckpoint` is
-        // ignored if a checkpoint was saved.
+        // Ignore the engine's `NoCheckpoint` if a checkpoint was saved. The application is notified of a checkpoint before the engine is,
+        // and may add a member at once.
         absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.cx.files.checkpoints().saved == 0);
         absent
     }
 
-    /// Detects that the replica answering at a member's proposed address is not that member. The directory id is
-    /// checked only for current voters.
+    /// Returns an `Absence` if the replica at a member's proposed address belongs to another set, or uses the wrong directory. The
+    /// directory is checked only for current voters.
     fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let own = *self.cx.state.set_identity.lock();
         let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
@@ -178,15 +178,15 @@ impl ReplicaNode {
         }
     }
 
-    /// The messages that let proposed members with a new directory vote. They must be sent before the change. `None` means: ask again after
-    /// the next turn of the event loop.
+    /// Returns the messages that grant the right to vote to proposed members with a new directory. The caller must send them before the
+    /// change. On `None`, the caller retries after the next iteration of the event loop.
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         self.cx.core.introductions().filter(|_| !has_answers)
     }
 }
 
-/// Builds a `Change` that names the members which must answer a status query before the edit is made.
+/// Validates `edit`, and returns a `Change` that lists the added and moved members. The caller must query their status first.
 pub(super) fn questions_for(
     lists: Wanted,
     version: ProtocolVersion,

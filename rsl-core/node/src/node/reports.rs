@@ -15,7 +15,7 @@ use crate::wire::{Obstacle, Refusal};
 pub(super) struct Reports {
     /// The rate limit, by text and peer.
     said: TopicLimits<&'static str, MemberId>,
-    /// The rate limit for differences: by subject, kind, whether the position is known, and peer.
+    /// Rate-limits the alerts about divergence, separately for each peer. The topic is (subject, kind, whether the position is known).
     differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
     /// Rate-limits the messages that say what a repair waits for. The limit is per text, so that the operator sees each new reason.
     repairs: LogLimit<String>,
@@ -27,8 +27,8 @@ pub(super) struct Reports {
 
 /// A member of this release identifies itself within this time. Until then it looks like a legacy member.
 const LEGACY_ALERT_DELAY: Duration = Duration::from_secs(10);
-/// How long a member's refusal is reported as the reason for its silence. This replica asks again within that time, and so gets a new
-/// refusal if the cause persists.
+/// After a member refuses this replica, the refusal is shown to the operator for this long. If the cause persists, a retry renews the
+/// refusal before it expires.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 
 impl Reports {
@@ -107,7 +107,7 @@ impl Reports {
         }
     }
 
-    /// The refusal by one of these members, if it is recent.
+    /// Returns a message for the operator if one of `members` has recently refused this replica.
     pub(super) fn refusal_by(&self, now: Instant, members: &[MemberId]) -> Option<String> {
         let (at, member, refusal) = self.refusal?;
         (now.since(at) < REFUSAL_MEMORY && members.contains(&member))

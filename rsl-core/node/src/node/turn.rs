@@ -130,7 +130,7 @@ impl ReplicaNode {
         now
     }
 
-    /// Which steps of the engine the waiting events need.
+    /// Returns which parts of the engine must run to handle the pending events.
     fn concern(&self, turn: Turn<'_>) -> Concern {
         let is_late = |at: Option<Instant>| at.is_some_and(|at| at <= turn.now);
         let mut concerns = self.cx.events.iter().map(|event| self.cx.core.concern(event));
@@ -184,8 +184,8 @@ impl ReplicaNode {
         }
         self.member.before_engine(&self.cx);
         self.cx.core.handle(now, mem::take(&mut self.cx.events), &mut self.dispatcher.output);
-        // While the replica waits to skip a command, the application cannot be asked to accept messages: it has no state, and its thread is
-        // busy looking for a copy.
+        // Do not ask the application to accept messages during a repair, such as skipping a command. The application has no state then, and
+        // its thread is busy fetching a copy.
         if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
             while let Some(answers) = self.dispatcher.accept_messages() {
                 self.cx.core.handle(now, answers, &mut self.dispatcher.output);

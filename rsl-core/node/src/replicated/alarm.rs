@@ -8,13 +8,13 @@ use super::{Kind, Time};
 
 /// The longest pause between two polls, because the clock may be set meanwhile.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest pause before the next request, unless the application names another time.
+/// The minimum interval between retries of an alarm request. It does not apply when the application sets a new alarm time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When the application wants a batch, and the time of its last batch.
+/// The application's alarm: the deadline for its next batch, and the time of its last batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Alarm {
-    /// When the application wants a batch at the latest.
+    /// The deadline by which the application wants its next batch.
     pub at: Option<Time>,
     pub(super) reached: Time,
 }

@@ -37,7 +37,7 @@ impl Encoded {
 }
 
 impl Answers {
-    /// Notes the answer to a command. Returns its bytes.
+    /// Encodes the answer to the command at `index`, records its checksum, and returns the encoded bytes.
     pub(super) fn add(&mut self, index: u32, answer: &impl Answer) -> Result<&[u8], String> {
         if self.is_broken {
             return Err("its encoder has panicked".to_owned());

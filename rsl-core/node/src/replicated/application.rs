@@ -34,7 +34,7 @@ pub trait Application {
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
     /// The application's store, or `None` for a state in memory.
     fn as_store(&mut self) -> Option<&mut dyn Store>;
-    /// Drops an object that has held a whole state, while the member continues.
+    /// Drops a state object that the running member no longer needs.
     fn discard(self)
     where
         Self: Sized,

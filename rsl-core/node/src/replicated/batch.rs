@@ -76,8 +76,8 @@ impl<T> Batch<'_, T> {
         self.rules.version
     }
 
-    /// Whether the batch's commands need no check for unknown fields: the set has applied them before, or the set's version
-    /// has admitted them [V7-53].
+    /// Returns true if the batch's commands need not be checked for unknown fields. That holds if the set has applied them before, or if
+    /// the service uses versions to admit commands [V7-53].
     pub const fn is_trusted(&self) -> bool {
         self.is_trusted
     }
@@ -185,14 +185,14 @@ impl<T: Answer> Batch<'_, T> {
 /// A request with the fingerprint of its command.
 type Numbered = (RequestId, Fingerprint);
 
-/// What keeps a request from being applied twice.
+/// The identifier that is used to detect duplicates of a request.
 #[derive(Clone, Copy)]
 enum Once {
     Numbered(Numbered),
     Keyed((Key, Fingerprint)),
 }
 
-/// The answer to a repeated request.
+/// Returns the stored answer or an error for a duplicate request, and `None` for a new request.
 pub(super) fn repeated<T: Answer>(
     clients: &Clients,
     (id, fingerprint): Numbered,

@@ -58,12 +58,11 @@ pub(super) struct Canary<A> {
 }
 
 enum Stage<A> {
-    /// The application's first state object is still the live state. The value is that object's digest, set only if the
-    /// object may be dropped later.
+    /// The first state object is still in use as the live state. Holds the digest of an empty state if the canary may be dropped later.
     Live(Option<u64>),
     Kept(A, Option<u64>),
-    /// The first object was dropped, because the live state has changed without affecting it. A new object is checked in its place before
-    /// each checkpoint is verified.
+    /// The canary was dropped, because it stayed unchanged when the live state changed. Each checkpoint verification now checks a fresh
+    /// object instead.
     Ended,
 }
 
@@ -73,8 +72,7 @@ impl<A: Application> Canary<A> {
         Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
     }
 
-    /// Inspects a new state object before it loads a state. The canary object may be dropped later only if new objects
-    /// save the same bytes as it does.
+    /// Compares a fresh, empty state object with the canary. The canary may be dropped later only if both save the same bytes.
     pub(super) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
             let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
@@ -91,8 +89,7 @@ impl<A: Application> Canary<A> {
         }
     }
 
-    /// Drops the canary object, if it is large, once the live state has changed without affecting it. `of_state` is the
-    /// live state's digest.
+    /// Drops a large canary once the live state has changed and the canary has not. `of_state` is the live state's digest.
     pub(super) fn see_digest(&mut self, of_state: u64) {
         if let Stage::Kept(first, digest) = &mut self.stage
             && digest.take_if(|empty| *empty != of_state).is_some()

@@ -1,7 +1,7 @@
-//! The last requests of clients that number them, so that a repeated request is executed once.
+//! Deduplicates numbered requests by remembering each client's last request.
 //!
-//! Every release must execute the same requests of a log, so [`Clients::find`], [`Forgotten`] and the two limits on clients must never
-//! change. Everything else here only decides what is answered, or what a leader keeps out of the log.
+//! All releases must agree on which logged requests are executed. So [`Clients::find`], [`Forgotten`] and the two limits on clients must
+//! never change. The rest of this file affects only the replies, and which requests a leader proposes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -23,7 +23,7 @@ const UNKNOWN_ANSWER: u64 = u64::MAX;
 /// This value in the length field marks the record of an idempotency key in a store's metadata.
 const KEY_RECORD: u64 = u64::MAX - 1;
 
-/// The first bytes of a checkpoint while no client is forgotten. Every release reads it.
+/// The first bytes of a checkpoint if no client has been evicted. Every release can read this format.
 const MAGIC: &[u8; 8] = b"RSLAPP01";
 /// Replaces `MAGIC` in a checkpoint that lists the evicted clients after the remembered clients.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
@@ -61,8 +61,8 @@ pub struct Clients {
     /// No answer bytes are kept for clients whose `used` is below this value.
     answers_from: u64,
     forgotten: Forgotten,
-    /// The clients that were evicted before the first `Kind::Checked` request. This record must not decide whether a logged request is
-    /// executed, because it is incomplete at a member that has loaded an earlier release's checkpoint.
+    /// The clients that were evicted before the first `Kind::Checked` request. Execution must not depend on this field, because it can
+    /// differ between members: an earlier release's checkpoint leaves it incomplete.
     earlier: Option<Forgotten>,
     pub(super) keys: Keys,
 }
@@ -72,8 +72,8 @@ pub struct Clients {
 struct Forgotten {
     /// The last request number of each evicted client, if that number is above `floor`.
     last: BTreeMap<u64, u64>,
-    /// The highest request number that a client not in `last` may have used. It also applies to new clients, which
-    /// cannot be told from evicted clients.
+    /// An upper bound for the request numbers of evicted clients that are missing from `last`. The bound also applies to new clients,
+    /// because they look the same.
     floor: Option<u64>,
 }
 
@@ -192,7 +192,8 @@ impl Clients {
         Ok(())
     }
 
-    /// For a client that is not remembered: the highest number that it may have used.
+    /// Returns the highest request number that `client` may have used before it was evicted. Returns `None` if the client is still in the
+    /// table.
     pub(super) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
         let earlier = self.earlier.as_ref().and_then(|earlier| earlier.up_to(client));
         self.forgotten.up_to(client).max(earlier).filter(|_| !self.clients.contains_key(&client))
@@ -205,8 +206,9 @@ impl Clients {
         is_first
     }
 
-    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but only for clients evicted since `begin_checking`. Execution checks even the
-    /// leader's own requests against this bound, because other members' requests can evict a client after the leader's check.
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), but covers only evictions since `begin_checking`, on which all members agree.
+    /// Execution also checks the leader's own requests against this bound, because a client can be evicted after the leader has accepted
+    /// its request.
     pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
     }

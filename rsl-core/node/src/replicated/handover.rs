@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use crate::types::MemberId;
 
-/// How long a member waits for the answers to its writes before it ends, and how long a leader then waits for its successor. A connection
-/// attempt may hold up the end for five more seconds, and Docker kills a process after ten.
+/// How long a shutdown waits for the replies to pending writes. It is short because Docker kills a process after ten seconds, and a
+/// connection attempt may delay the shutdown by another five.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a leader waits for a successor during its shutdown.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a transfer may take, and the time between two of its requests.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,8 +42,8 @@ impl Shutdown {
         Shutdown { own, has_other_voters, relinquished_at: None }
     }
 
-    /// Returns the next step. `leader` is this member while it takes requests, or else the primary that it follows. `has_open_writes` means
-    /// that a caller waits for an answer.
+    /// Returns the next step of the shutdown. `leader` is this member's own id while it accepts requests, and otherwise the id of its
+    /// primary. `has_open_writes` is true while any write is pending.
     pub fn step(
         &mut self,
         elapsed: Duration,
@@ -92,8 +93,8 @@ impl LeaderTransfer {
         LeaderTransfer { successor, next_request: Duration::ZERO }
     }
 
-    /// `leader` is as for [`Shutdown::step`]. `shown_leader` is the leader that the service sees: a new leader shows itself only when it
-    /// has applied the writes of earlier leaders.
+    /// Returns the next step of the transfer. `leader` has the same meaning as in [`Shutdown::step`]. `shown_leader` is the leader as
+    /// reported to the service. A new leader reports itself only after it has applied the writes of earlier leaders.
     pub fn step(
         &mut self,
         elapsed: Duration,

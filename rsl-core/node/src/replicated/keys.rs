@@ -20,8 +20,8 @@ type Hash = [u64; 2];
 type Expiry = (u64, Hash);
 
 impl Key {
-    /// Adjusts the key of a request whose timestamp, `written`, may come from a slow clock. The request counts as written at `latest`, the
-    /// latest plausible time. `of_set` is the time of the set.
+    /// Adjusts the key so that a slow clock cannot make it expire early. `written` is the request's timestamp, `latest` is the latest
+    /// plausible time, and `of_set` is the time of the set. The request counts as written at `latest`.
     ///
     /// Every release measures retention by the time of the set, which jumps forward when a majority has correct clocks again. So the
     /// retention is extended by the amount that the time of the set may be behind.
@@ -39,7 +39,7 @@ impl Key {
 pub(super) struct Keys {
     /// When each key expires, and the fingerprint of its command.
     known: BTreeMap<Hash, (u64, Fingerprint)>,
-    /// The same keys, ordered by expiry. Each key is in either `answered` or `unanswered`.
+    /// The keys that have a stored answer, ordered by expiry. All other keys of `known` are in `unanswered`.
     answered: BTreeMap<Expiry, Box<[u8]>>,
     unanswered: BTreeSet<Expiry>,
     answer_bytes: u64,
@@ -69,7 +69,8 @@ impl Keys {
         }
     }
 
-    /// The outcome of a request that was submitted at `written`, in a batch with this `time`. `None`: the request is applied.
+    /// Returns `None` if the request must be applied, and otherwise its stored answer or an error. `written` is the request's timestamp,
+    /// and `time` is the time of its batch.
     pub(super) fn find(
         &self,
         (key, fingerprint): (Key, Fingerprint),
@@ -96,7 +97,8 @@ impl Keys {
         ended.take(excess).count() < excess
     }
 
-    /// Records a request for which [`find`](Self::find) has returned `None`, and drops the expired keys.
+    /// Stores the key and the answer of a new request, and drops the expired keys. [`find`](Self::find) must have returned `None` for the
+    /// request.
     pub(super) fn remember(
         &mut self,
         (key, fingerprint): (Key, Fingerprint),

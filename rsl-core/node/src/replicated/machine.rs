@@ -77,7 +77,8 @@ pub struct Core<A> {
     pub(super) traits: Traits,
     /// The highest version of the set that this member's state has ever had.
     version: AtomicU32,
-    /// No digest is taken before this time, unless it is demanded or the log records it.
+    /// The earliest time for the next routine digest. The limit does not apply to a digest that is demanded, or needed for comparison with
+    /// the log.
     digest_at: Mutex<Instant>,
     state: RwLock<State<A>>,
     /// The clients have their own lock, so that submitting a write does not wait for the application.
@@ -126,7 +127,7 @@ impl<A: Application> Core<A> {
         self.traits.version > 0
     }
 
-    /// The version of the set, as far as this member has executed.
+    /// Returns the highest version of the set that this member has applied.
     pub fn version(&self) -> u32 {
         self.version.load(Ordering::Acquire)
     }
@@ -235,8 +236,8 @@ impl<A: Application> Core<A> {
         Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
     }
 
-    /// Records in the store that the state still matches a digest in the log, so that the member can check the state when it restarts. An
-    /// application may change its state in any batch, even in the batch that records the digest, so the digest is taken again [V7-58].
+    /// Persists the log's latest digest in the store, so that the member can verify its state after a restart. The digest is recomputed
+    /// first and persisted only if it still matches, because even a batch without commands may change the state [V7-58].
     fn keep_covering_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
@@ -297,11 +298,11 @@ impl<A: Application> Core<A> {
         Err(Ended { why, ..failure })
     }
 
-    /// Publishes the state's progress to the node, after a batch with this `head`, or after a load.
+    /// Publishes the state's progress to the node. `head` describes the batch that was just applied, and is `None` after a load.
     fn publish(&self, state: &mut State<A>, service: &ServiceState, head: Option<Head>) {
         let applied = &mut *service.applied.lock();
         (applied.decree, applied.time) = (state.decree, state.time);
-        // A batch that only records a digest is no change. Otherwise each record would cause another digest, without end.
+        // A batch that only records a digest does not count as a state change. Otherwise every digest would trigger another digest.
         if !head.is_some_and(|head| head.only_records) {
             (applied.changed_at, applied.is_unchecked) =
                 (state.decree, head.is_none_or(|head| head.check.is_none()));
@@ -377,8 +378,8 @@ impl<A: Application> Core<A> {
         Ok(())
     }
 
-    /// Loads a saved state with its decree. `run` identifies the present start of the replica. Without a saved state, a state in memory
-    /// starts empty, and a state on disk stays as it is.
+    /// Loads `saved`, which holds a saved state and its decree. If `saved` is `None`, a state in memory starts empty, and a state on disk
+    /// stays unchanged. `run` is a number that changes with every restart of the replica.
     ///
     /// # Errors
     /// See [`failed_load_is_fatal`](Self::failed_load_is_fatal).
@@ -426,14 +427,14 @@ impl<A: Application> Core<A> {
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);
-        // A state on disk replays nothing, so this digest is the only check before that state is served [V7-58].
+        // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will check it [V7-58].
         if let Some(decree) = covered {
             self.take_digest(DueDigest { decree, since: host.now() }, host);
         }
         Ok(())
     }
 
-    /// Loads into a new object, while the old state stays readable.
+    /// Loads the state into a new object, so that readers can use the old state meanwhile.
     fn load_beside(
         &self,
         create: &dyn Fn() -> A,

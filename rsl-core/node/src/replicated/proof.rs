@@ -8,7 +8,7 @@ use super::machine::Ended;
 use super::{Application, load_head};
 use crate::execution::Proof;
 
-/// What is known about the objects that a program makes for its state.
+/// Describes whether several instances of the application's state may exist at once, and whether they may share data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Objects {
     /// The program expects only one object at a time, so its checkpoints are not verified by a test load.

@@ -16,7 +16,7 @@ const OVERHEAD: usize = 512;
 /// The number of requests between two stored offsets. A reader that begins inside a decree has to skip fewer requests than this.
 const OFFSET_INTERVAL: usize = 256;
 
-/// A decree as a stream sees it.
+/// An applied log entry, kept in memory for the stream of applied commands.
 #[derive(Debug)]
 pub struct AppliedDecree {
     vote: Vote,
@@ -81,7 +81,7 @@ impl AppliedDecree {
 struct Kept {
     entries: VecDeque<Arc<AppliedDecree>>,
     bytes: usize,
-    /// Every command from this position on is in `entries`, or is not applied yet.
+    /// `entries` holds every applied command from this position on.
     oldest: Position,
 }
 
@@ -120,12 +120,13 @@ impl Recent {
         }
     }
 
-    /// The position from which all commands are kept.
+    /// Returns the oldest position that is still buffered.
     pub fn oldest(&self) -> Position {
         self.kept.lock().oldest
     }
 
-    /// The first decree that may have a command at `from` or later. If `from` was dropped, the error is the oldest kept position.
+    /// Returns the first buffered entry at or after the decree of `from`. If `from` is no longer buffered, returns the oldest buffered
+    /// position as the error.
     pub fn find(&self, from: Position) -> Result<Option<Arc<AppliedDecree>>, Position> {
         let kept = self.kept.lock();
         if from < kept.oldest {

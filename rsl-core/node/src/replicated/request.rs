@@ -38,8 +38,9 @@ const TIMED: u8 = 0x80;
 pub struct RequestId {
     /// The client. Each client chooses another number, for instance a random one.
     pub client: u64,
-    /// The number of the request, higher than that of the client's last request. Only the last answer is remembered. If a set sees more
-    /// than a million clients in its life, each client should begin at the current time in microseconds; see `Replicated::write_once`.
+    /// The request's sequence number, which must increase with each request of the client. Only the answer to the client's last request is
+    /// kept. If a set may see more than a million clients in total, each client should start numbering at the current time in microseconds;
+    /// see `Replicated::write_once`.
     pub number: u64,
 }
 
@@ -52,8 +53,8 @@ pub struct Key {
     pub retention: u64,
     /// The memory limit, in bytes, for all idempotency keys and their answers.
     pub memory: u64,
-    /// How many microseconds the key table's clock was ahead of the request's timestamp, as far as the submitter knew. Needed to compute
-    /// the request's age. The table's clock is ahead after an operator has set the time back, and while timestamps come from a slow clock.
+    /// An offset in microseconds that converts the request's timestamp to the clock of the key table, to compute the request's age. The
+    /// submitter estimates it. It is nonzero after an operator has set the time back, and while timestamps come from a slow clock.
     pub turned_back: u64,
 }
 
@@ -101,7 +102,7 @@ pub enum Kind {
     Numbered(RequestId),
     /// Like `Numbered`, but any member may submit it. Whether the client's record was evicted is checked during execution.
     Checked(RequestId),
-    /// A command that is applied once within the retention of its key. It always has a time.
+    /// A command with an idempotency key. Duplicates are not applied until the key expires. The request always has a timestamp.
     Keyed(Key),
     /// Every member takes a checkpoint after this request's decree.
     Checkpoint,
@@ -116,7 +117,8 @@ pub enum Kind {
     Version(u32),
     /// The request's time replaces the time of the set, even if it is earlier.
     ResetTime,
-    /// The command at this earlier position is not applied. Members read ahead in the log to find such a request in time.
+    /// Tells the members to skip the command at this earlier position. Members read ahead in the log, so that they see this request before
+    /// they apply that command.
     Skip(Position),
     /// Records the digest that members have computed after an earlier decree.
     Digest(DigestRecord),
@@ -124,7 +126,7 @@ pub enum Kind {
     Readable(Decree),
 }
 
-/// What the requests of a decree mean for the whole batch.
+/// A summary of all requests in one log entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) time: Time,
@@ -132,15 +134,16 @@ pub(super) struct Head {
     pub(super) version: u32,
     /// `Some` if a request asks for a digest. The value is true if no member may skip that digest to save time.
     pub(super) check: Option<bool>,
-    /// Whether any of the requests, and whether all of them, only record something about earlier decrees, such as a digest.
+    /// True if at least one request is a `Digest` or `Readable` record.
     pub(super) has_records: bool,
+    /// True if all requests are `Digest` or `Readable` records.
     pub(super) only_records: bool,
     /// At least one command is marked for the check for unknown fields.
     pub(super) is_sealed: bool,
 }
 
 impl Head {
-    /// `before` is the time of the previous batch.
+    /// Summarizes the requests in `vote`. `before` is the time of the previous batch.
     pub(super) fn of(vote: &Vote, before: Time) -> Head {
         let mut head = Head {
             time: before,
@@ -251,7 +254,7 @@ pub enum BadRequest {
     Kind(u8),
 }
 
-/// A request as it is read.
+/// A parsed request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request<'a> {
     /// The kind of the request.

@@ -35,7 +35,8 @@ impl Rules {
         })
     }
 
-    /// Like [`save`](Self::save), for a state that a build of this version saves. An older build will refuse it.
+    /// Like [`save`](Self::save), but also writes the version `build` if it is newer than the set's version. Older builds then refuse to
+    /// load the state.
     pub(super) fn save_as(&self, build: u32, into: &mut dyn Write) -> io::Result<()> {
         if build > self.version {
             into.write_all(SAVED_BY)?;
@@ -77,7 +78,7 @@ pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
     load_head_as(u32::MAX, from)
 }
 
-/// Like [`load_head`], and fails if a build of this version must not load the state.
+/// Like [`load_head`], but fails if the state is too new for version `build` of the service.
 pub(super) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
     let (rules, mut rest) = Rules::load(from, build)?;
     Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))

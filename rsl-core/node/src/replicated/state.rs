@@ -22,7 +22,7 @@ use crate::shared::{DigestRecord, StoredVerdict, Traits};
 /// A state on disk is made durable this often, so that a restarted member has little to replay.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The application as it was loaded last.
+/// The loaded application, together with the library's metadata about its state.
 pub struct State<A> {
     pub(super) application: A,
     pub(super) run: u64,

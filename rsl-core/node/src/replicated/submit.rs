@@ -27,12 +27,12 @@ pub(super) struct Leadership {
     ended_terms: AtomicU64,
 }
 
-/// Why a command may not enter the log yet.
+/// The reason why a command cannot be proposed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TooEarly {
     /// The command needs a higher version of the set.
     Version {
-        /// The version of the set, as far as this member has executed.
+        /// The version of the set in this member's applied state.
         version: u32,
         /// No reachable member is known to lack the needed version, so waiting may help.
         may_rise: bool,
@@ -46,16 +46,16 @@ pub enum TooEarly {
     },
 }
 
-/// What becomes of a numbered request that is given to a member.
+/// The result of submitting a numbered request to a member.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Submission<Answer, Call> {
-    /// The member does not lead.
+    /// This member is not the leader.
     NotLeader,
     /// The member has not yet executed the requests of earlier leaders. Try again when it has, or when its term has ended.
     Recovering,
     /// The request is a duplicate, or may be one, so it is not added to the log.
     Known(Result<Answer, NoAnswer>),
-    /// The request was submitted, with this result.
+    /// The request was submitted. Holds the return value of the `submit` closure.
     Submitted(Call),
 }
 
@@ -133,13 +133,13 @@ impl<A: Application> Core<A> {
         super::state::fingerprint_of::<A>(self.traits)(command)
     }
 
-    /// Calls `submit` if a request of [`Kind::Numbered`], given with its [`fingerprint`](Self::fingerprint), may enter the log. The caller
-    /// holds one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the
-    /// core is still in an earlier term then.
+    /// Calls `submit` if this [`Kind::Numbered`] request may be proposed. The request is identified by its id and
+    /// [`fingerprint`](Self::fingerprint). The caller must hold one of the [`NUMBERED_SLOTS`]. `is_leader` must be false while a call of
+    /// [`end_term`](Self::end_term) is pending, because the core is then still in an earlier term.
     ///
-    /// Every release executes an evicted client's repeated request if it reaches the log, so the leader must not propose it. Either the
-    /// first copy was executed here, and `clients` shows that, or it is a pending request of this leader and holds a slot. In the second
-    /// case there are too few slots for the client to be forgotten before the repeat is executed.
+    /// The leader must not propose a retry from an evicted client, because every release would execute it again. If the original request
+    /// was executed here, `clients` detects the retry. Otherwise the original is still pending and holds a slot. The slot limit then
+    /// ensures that the client is not evicted before the retry is executed.
     pub fn submit_numbered<Call>(
         &self,
         (id, fingerprint): (RequestId, Fingerprint),
@@ -159,7 +159,7 @@ impl<A: Application> Core<A> {
             .map_or_else(|| Submission::Submitted(submit()), Submission::Known)
     }
 
-    /// Begins a write that any member may forward to the leader, and that may take up to `timeout`.
+    /// Starts a write that will be forwarded to the leader, and returns its retry state. `timeout` covers all attempts.
     ///
     /// # Errors
     /// When the client's record was evicted. That must be checked here as well as in execution, because the members may disagree on which
@@ -202,14 +202,14 @@ impl Failure {
     }
 }
 
-/// What follows a [`Failure`].
+/// The action to take after a [`Failure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// The same request is forwarded again.
     Retry,
-    /// The caller gets that failure.
+    /// The failure is returned to the caller.
     Fail,
-    /// The caller learns that the outcome is unknown, because an earlier attempt may be executed.
+    /// The write fails with an unknown outcome, because an earlier attempt may still be executed.
     FailAsUnknown,
 }
 
@@ -223,7 +223,7 @@ pub struct Retries {
 }
 
 impl Retries {
-    /// The time limit of an attempt that begins `elapsed` after the write.
+    /// Returns the timeout for the next attempt. `elapsed` is the time since the write began.
     pub const fn time_left(&self, elapsed: Duration) -> Duration {
         self.timeout.saturating_sub(elapsed)
     }

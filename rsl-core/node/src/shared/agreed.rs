@@ -30,8 +30,8 @@ pub enum Basis {
     /// A majority of the voters has this digest, and no running voter with an older build has a different digest.
     #[default]
     Majority,
-    /// A voter running this version of the service has this digest, and a newer build has a different digest. Neither is declared correct,
-    /// but members with newer builds wait.
+    /// The digest comes from a voter that runs the given version of the service, and a newer build disagrees with it. Neither digest is
+    /// declared correct, but members with newer builds report that they are not ready.
     OlderBuild(u32),
     /// This is the digest of the member that an operator has chosen.
     Operator,
@@ -86,7 +86,7 @@ impl DigestRecord {
     }
 }
 
-/// A digest in the log that the state has contradicted.
+/// A mismatch between this member's state and a digest in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) record: DigestRecord,
@@ -98,9 +98,10 @@ pub(crate) struct Verdict {
 /// repeats the comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredVerdict {
-    /// See [`Agreement::applied_by`]. 0 unless that version is above the version of the set.
+    /// The value of [`Agreement::applied_by`] if it exceeds the version of the set, and otherwise 0.
     pub(crate) applied_by: u32,
-    /// The digest that the state has failed to match. Without a mismatch, a digest that is still valid because no batch has followed it.
+    /// If `is_contradicted` is true, the digest that the state failed to match. Otherwise a digest of the current state, valid until the
+    /// next batch.
     pub(crate) record: Option<DigestRecord>,
     pub(crate) is_contradicted: bool,
     /// See [`Agreement::is_certain`].
@@ -112,7 +113,7 @@ pub(crate) struct StoredVerdict {
 pub(crate) struct Agreement {
     /// How this build computes its digest. `None` if the application has no digest.
     pub(crate) kind: Option<DigestKind>,
-    /// The decree of the newest digest whose record was executed, whether or not this build must reproduce that digest.
+    /// The decree of the last executed digest record, including records that this build need not match.
     executed: Decree,
     /// `expected` is the newest digest from a majority or an operator. `objection` is a later digest from an older build that disagrees
     /// with a newer build. Execution may not have reached either decree yet.
@@ -122,21 +123,22 @@ pub(crate) struct Agreement {
     at_start: Decree,
     /// The last record with which the state was compared.
     compared: Option<DigestRecord>,
-    /// The decree of the newest digest from a majority or an operator that the state has matched, or was exempt from matching.
+    /// The decree of the newest digest that the state has matched, or need not match. Only digests from a majority or an operator count.
     pub(crate) reproduced: Decree,
     contradicted: Option<DigestRecord>,
     has_matched: bool,
     /// The build had matched an earlier digest before it contradicted a later one. So the fault is in the state, not in the
     /// digest function.
     is_certain: bool,
-    /// The digest mismatch was stored before the last restart, so an earlier digest function may have caused it.
+    /// True if the mismatch was loaded from the store at startup. A previous build's digest function may then be the cause.
     is_inherited: bool,
-    /// The newest version of the service that has applied commands since the state last matched a digest. A store keeps this value across a
-    /// rollback, so that the newer build's mistakes are not blamed on the older build.
+    /// The highest service version that has applied commands since the state last matched a digest. A state on disk persists this value, so
+    /// that after a rollback the older build is not blamed for the newer build's errors.
     pub(crate) applied_by: u32,
     /// An operator has chosen this state as correct. While that choice lasts, a mismatch with a recorded digest is ignored.
     pub(crate) is_chosen: bool,
-    /// An operator has chosen the state after this decree. A replay might not reproduce that state, so the state needs a checkpoint.
+    /// A checkpoint is needed at this decree or later. An operator declared the state at this decree correct, and a replay might not
+    /// reproduce it.
     pub(crate) to_save: Decree,
 }
 
@@ -158,7 +160,8 @@ impl Agreement {
         self.executed.max(self.newest_expected())
     }
 
-    /// The newest digest from a majority or an operator, if it was recorded since startup and its decree is at most `now`.
+    /// Returns the newest digest from a majority or an operator. Returns `None` if that digest was logged before startup, or belongs to a
+    /// decree after `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
         self.expected
             .filter(|record| self.at_start < record.decree && record.decree <= now)
@@ -173,8 +176,8 @@ impl Agreement {
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         let record = self.contradicted.filter(|_| !self.is_chosen)?;
-        // A member only waits, instead of stopping, if its build is newer than the one that computed the digest. Otherwise its store was
-        // written by a build that the operator has rolled back.
+        // A mismatch with an older build's digest does not stop a newer build. But if this build is not newer, its store was written by a
+        // build that has been rolled back, so the member stops.
         let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
         Some(Verdict { record, stops: !waits })
     }
@@ -196,8 +199,7 @@ impl Agreement {
         self.at_start = self.newest_expected();
     }
 
-    /// `Some(true)` if the digest of this decree must be taken at any cost, `Some(false)` if it must be skipped, `None` if
-    /// the cost decides.
+    /// Returns whether to compute the digest at `decree`. `None` means that the digest is optional, so the caller may skip it to save time.
     pub(crate) fn needs_digest(&self, decree: Decree) -> Option<bool> {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
         if is_of(self.objection) || (is_of(self.expected) && self.compared.is_none()) {
@@ -275,7 +277,8 @@ impl Agreement {
         }
     }
 
-    /// The recorded digest that should still match the state at decree `now`, given that the last command was at decree `changed_at`.
+    /// Returns a digest from the log that should match the state at decree `now`. The digest must not be older than `changed_at`, the
+    /// decree of the last command.
     pub(crate) fn covering(&self, changed_at: Decree, now: Decree) -> Option<DigestRecord> {
         self.expected
             .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())

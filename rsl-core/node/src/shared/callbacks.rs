@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Callbacks nest when one starts, replays or unloads another replica. Beyond this depth a thread counts as inside every replica.
+/// The maximum tracked depth of nested callbacks. Callbacks nest when a callback starts, replays or unloads another replica. Beyond this
+/// depth, the thread is assumed to be inside a callback of every replica.
 const MOST_NESTED: usize = 16;
 
 // These thread-local variables have no destructor, so they can still be read while the process exits.

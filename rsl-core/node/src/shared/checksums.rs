@@ -1,8 +1,8 @@
-//! A running checksum over decrees: of the committed entries, or of the answers to them [V7-47].
+//! A running checksum of the committed entries, or of their answers [V7-47].
 //!
-//! Members may begin the sum at different decrees, so their sums differ. But between two decrees the sum grows by the same amount at all
-//! members that have executed the same entries. All members keep the sum at the same decrees: the newest ones, and before those at
-//! multiples of ever higher powers of two.
+//! Members may start the checksum at different decrees, so they compare how much it grows between two decrees. The growth is equal if they
+//! executed the same entries. All members keep samples at the same decrees: every recent decree, and for older history only the multiples
+//! of increasing powers of two.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,7 @@ pub(crate) struct Checksums {
     levels: Vec<VecDeque<(Decree, u64)>>,
 }
 
-/// What the checksums of two members show.
+/// The result of comparing the checksums of two members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     /// The two members agree in all decrees of this range.
@@ -39,7 +39,7 @@ impl Checksums {
         *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
     }
 
-    /// Continues after the last of these running checksums. The first checksum must be 0.
+    /// Rebuilds the running checksum from saved samples. The first sample's checksum must be 0.
     pub(crate) fn resume(sums: &[(Decree, u64)]) -> Checksums {
         let mut checksums = Checksums::default();
         checksums.restart(sums.first().map_or(Decree::ZERO, |(decree, _)| *decree));
@@ -111,7 +111,7 @@ pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
     (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1)
 }
 
-/// Compares this replica's checksums with the sample of another member. `None` if they have fewer than two decrees in common.
+/// Compares this replica's checksums with another member's. Returns `None` unless both have checksums for at least two common decrees.
 pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u64)]) -> Option<Comparison> {
     let mut common =
         theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));

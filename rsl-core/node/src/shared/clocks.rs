@@ -1,8 +1,8 @@
-//! The time that a majority of the members' clocks has reached.
+//! Computes the time that a majority of the members' clocks has reached.
 //!
-//! In every release, the time of a set is the latest time in its requests. So a wrong clock has to be filtered out where a request gets its
-//! time: no member writes a time that a majority has not reached [V7-51]. While a member is down, that time may come from a slow clock, so
-//! an idempotency key also needs the latest plausible time [V7-62].
+//! In every release, the time of the set is the latest timestamp in the log. So a wrong clock must be filtered out when a request is
+//! stamped: no member uses a timestamp that a majority has not reached [V7-51]. While a member is down, that timestamp may come from a slow
+//! clock. Idempotency keys therefore also use an upper bound, the latest plausible time [V7-62].
 
 use std::time::Duration;
 
@@ -12,14 +12,15 @@ use crate::types::Instant;
 /// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the other clocks' readings.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// A correct wall clock gains at most 1/`MAX_GAIN` of the elapsed time on a monotonic clock that runs 10 % slow.
+/// A correct wall clock may drift ahead of the monotonic clock by 1/`MAX_GAIN` of the elapsed time. This allows for a monotonic clock that
+/// runs 10 % slow.
 const MAX_GAIN: u32 = 8;
 
-/// Until a majority of the clocks has agreed, a clock is trusted only if it is at most this far ahead of a time known to have passed.
-/// Trusting a fast clock could keep idempotency keys for years, and trusting a slow clock would expire them early.
+/// The furthest that a trusted clock may be ahead of the known lower bound for the time. The limit applies until a majority of the clocks
+/// has agreed. Trusting a fast clock could keep idempotency keys for years, and trusting a slow clock would expire them early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
-/// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
+/// The offset of a wall clock from this replica's monotonic clock, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Offset(i128);
 
@@ -38,7 +39,7 @@ impl Offset {
     }
 }
 
-/// The bounds that the other members' clocks set for the majority's time. Between the bounds, this replica's clock decides.
+/// A lower and an upper bound derived from the other members' clocks. The majority's time is the local clock, clamped to these bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MajorityClock {
     low: Option<Offset>,
@@ -50,7 +51,8 @@ pub(crate) struct MajorityClock {
 }
 
 impl MajorityClock {
-    /// Combines the clocks of other voters with the local clock, which counts for `own` voters. `None` if they are fewer than `quorum`.
+    /// Computes the bounds from the other voters' clocks. The local clock has the weight of `own` voters. Returns `None` if the total is
+    /// below `quorum`.
     pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
         others.sort_unstable_by(|a, b| b.cmp(a));
         let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
@@ -58,7 +60,7 @@ impl MajorityClock {
         (others.len() + own >= quorum).then_some(MajorityClock { low, high, latest: None, is_hearsay: false })
     }
 
-    /// The majority's clock as another member has reported it.
+    /// Creates the majority's clock from a value that another member has reported.
     pub(crate) const fn told(clock: Offset) -> MajorityClock {
         MajorityClock { low: Some(clock), high: Some(clock), latest: None, is_hearsay: true }
     }
@@ -67,7 +69,7 @@ impl MajorityClock {
         MajorityClock { latest, ..self }
     }
 
-    /// The latest time that a majority has reached, if the local clock shows `own` at `now`.
+    /// Returns the latest time that a majority of the clocks has reached. `own` is the local wall-clock time at `now`.
     pub(crate) fn reached(self, own: Time, now: Instant) -> Time {
         let time = self.low.map_or(own, |low| own.max(low.shows(now)));
         self.high.map_or(time, |high| time.min(high.shows(now)))
@@ -78,8 +80,8 @@ impl MajorityClock {
         if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
     }
 
-    /// The latest plausible wall-clock time at `now`, for a request that gets the timestamp `time`. `None` if it is
-    /// unknown which clock to trust.
+    /// Returns the latest plausible wall-clock time at `now`, but no earlier than the request's timestamp, `time`. Returns `None` if no
+    /// clock can be trusted.
     pub(crate) fn latest(self, time: Time, now: Instant) -> Option<Time> {
         let is_later =
             |latest: &Time| Duration::from_micros(latest.0.saturating_sub(time.0)) > CLOCK_TOLERANCE;
@@ -89,23 +91,23 @@ impl MajorityClock {
 
 /// Finds the latest plausible wall clock among the voters.
 ///
-/// Two clocks that differ do not tell whether one is slow or the other is fast. The time on which a majority last agreed settles that
-/// question, as far as the monotonic clock can be trusted.
+/// If two clocks differ, either could be wrong. To decide, this type remembers the last time on which a majority agreed, and extrapolates
+/// it with the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct LatestClock {
     agreed: Option<(Offset, Instant)>,
 }
 
 impl LatestClock {
-    /// The clocks to compare: `others`, plus `as_own` copies of the local clock `own`. If `others` is less than a quorum, even a non-voting
-    /// member includes its own clock, because those few voters may all have slow clocks.
+    /// Returns the clocks to compare: `others`, plus `as_own` copies of the local clock `own`. If `others` has fewer than `quorum` clocks,
+    /// they may all be slow, so even a non-voting member adds its local clock.
     pub(crate) fn clocks(others: &[Offset], (own, as_own): (Offset, usize), quorum: usize) -> Vec<Offset> {
         let count = if others.len() < quorum { as_own.max(1) } else { as_own };
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
 
-    /// Returns the latest plausible clock. `clocks` has the known clocks, one for each voter, and `of_set` is the time of the set. `None`
-    /// if the clocks are far apart, and nothing shows which one is wrong.
+    /// Returns the latest plausible clock, or `None` if the clocks are far apart and it is unknown which is wrong. `clocks` holds the
+    /// voters' known clocks, and `of_set` is the time of the set.
     pub(crate) fn among(
         &mut self,
         mut clocks: Vec<Offset>,
@@ -114,7 +116,8 @@ impl LatestClock {
         now: Instant,
     ) -> Option<Offset> {
         clocks.sort_unstable();
-        // Every majority contains a correct clock, so the true time is no later than the latest of the `quorum` earliest clocks.
+        // The slowest `quorum` clocks form a majority, so at least one of them is correct. Their maximum is therefore an upper bound for
+        // the true time.
         let latest = *clocks.get(quorum - 1).or(clocks.last())?;
         let earliest = clocks.iter().nth_back(quorum - 1);
         // An agreement is recorded only if it involves other voters: the local clock always agrees with itself.

@@ -65,7 +65,7 @@ impl CommandChecksums {
         self.reached = decree;
     }
 
-    /// The number of entries up to a position.
+    /// Returns the number of checksums at or before the position `at`.
     fn count(&self, at: Position) -> usize {
         self.entries.partition_point(|entry| entry.position() <= at)
     }
@@ -84,7 +84,7 @@ impl CommandChecksums {
         all.map(|at| Some((at, self.after(at)?))).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// The first interval of another member's sample in which that member's answers differ from this member's.
+    /// Compares another member's checksums with this member's, and returns the first span in which the answers differ.
     pub(crate) fn narrow(&self, theirs: &[(Position, u32)]) -> Option<Span> {
         let offset = |(at, sum): (Position, u32)| Some(self.after(at)?.wrapping_sub(sum));
         for pair in theirs.windows(2).take_while(|pair| pair[0].0 < pair[1].0) {
@@ -95,7 +95,7 @@ impl CommandChecksums {
         None
     }
 
-    /// The command in a span, if the span has exactly one.
+    /// Returns the command's position if the span contains exactly one command.
     pub(crate) fn only(&self, (from, to): Span) -> Option<Position> {
         let first = self.count(from);
         (first > 0 && self.count(to) == first + 1).then(|| self.entries[first].position())

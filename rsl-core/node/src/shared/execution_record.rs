@@ -36,8 +36,8 @@ struct NoteFile {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
     note: ExecutionNote,
-    /// The replica last failed in a command or during startup, so each command is recorded. If the file already names a command, that entry
-    /// stays until execution reaches its decree.
+    /// True if each command is recorded before it is applied, because the replica last failed in a command or during startup. A command
+    /// that is already in the file is not overwritten until execution reaches its decree.
     is_tracing: bool,
 }
 
@@ -124,8 +124,8 @@ impl ExecutionRecord {
         }
     }
 
-    /// Clears the record of the unfinished command if the state loaded at startup, such as a copy, already contains that command. The
-    /// command can then no longer be skipped.
+    /// Records that startup has loaded the state at `decree`. If that state already contains the unfinished command, the command's record
+    /// is cleared, so that it can no longer be skipped.
     pub(crate) fn pass(&self, decree: Decree) {
         let mut file = self.file.lock();
         if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
@@ -179,7 +179,7 @@ impl ExecutionRecord {
 }
 
 impl NoteFile {
-    /// Whether the recorded unfinished command belongs to a later decree than `decree`.
+    /// Returns whether the file records an unfinished command after `decree`.
     fn names_later(&self, decree: Decree) -> bool {
         self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
     }

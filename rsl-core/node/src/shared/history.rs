@@ -16,9 +16,9 @@ const STORED_HASHES: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct History {
     sums: Checksums,
-    /// The hash after each decree that can still be read from the log, up to the last one.
+    /// One hash for each decree that is still readable from the log, oldest first.
     all: VecDeque<u64>,
-    /// No change of the members follows this decree.
+    /// The membership has not changed since this decree.
     unchanged_from: Decree,
 }
 
@@ -31,7 +31,7 @@ fn checksum_of(vote: &Vote) -> u64 {
 }
 
 impl History {
-    /// Continues after the checkpoint of `decree`. `known` is used only if it has the hash after exactly that decree.
+    /// Resumes the history hash at the checkpoint of `decree`. If `known` has no hash for that decree, hashing restarts from 0.
     pub(crate) fn resume(decree: Decree, known: &[(Decree, u64)]) -> History {
         let known = known.iter().position(|(at, _)| *at == decree).map(|place| &known[..=place]);
         let sums = Checksums::resume(known.unwrap_or(&[(decree, 0)]));
@@ -65,20 +65,20 @@ impl History {
         self.all.iter().rev().nth(back).copied().or_else(|| self.sums.after(decree))
     }
 
-    /// Whether the committed entry of this vote's decree differs from the vote.
+    /// Returns true if the hashes show that a different entry was committed at the decree of `vote`.
     pub(crate) fn contradicts(&self, vote: &Vote) -> bool {
         let decree = vote.decree();
         let hashes = self.after(decree).zip(self.after(decree.previous()));
         hashes.is_some_and(|(after, before)| after.wrapping_sub(before) != term(decree, checksum_of(vote)))
     }
 
-    /// Whether the hashes of another member show that it has committed other entries.
+    /// Returns true if another member's hashes show that its committed entries differ from this replica's.
     pub(crate) fn differs_from(&self, theirs: &[(Decree, u64)]) -> bool {
         matches!(compare(|decree| self.after(decree), theirs), Some(Comparison::Different(..)))
     }
 
-    /// Whether another member's hashes prove that it shares this whole history. A matching range without requests proves nothing unless it
-    /// covers the whole history, because two sets that diverged earlier may both have been idle.
+    /// Returns whether another member's hashes prove that its history equals this replica's. The matching range must contain a request or
+    /// cover the whole history, because two diverged sets also match while both are idle.
     pub(crate) fn is_confirmed_by(&self, theirs: &[(Decree, u64)]) -> bool {
         let Some(Comparison::Same(first, last)) = compare(|decree| self.after(decree), theirs) else {
             return false;
@@ -104,8 +104,8 @@ impl History {
         self.at(rounded.chain(checkpoint)).into_iter().collect()
     }
 
-    /// This replica's history hashes at the decrees in `theirs`. Returned only if the other member is behind, and so
-    /// cannot compare later hashes.
+    /// Returns this replica's hashes at the decrees in `theirs`, so that a lagging member has hashes to compare. Returns `None` if that
+    /// member is ahead.
     pub(crate) fn answer(&self, theirs: &[(Decree, u64)]) -> Option<HistorySample> {
         let is_behind = theirs.last().is_some_and(|(last, _)| *last <= self.last());
         is_behind.then(|| theirs.iter().filter_map(|(at, _)| Some((*at, self.after(*at)?))).collect())
@@ -116,8 +116,8 @@ impl History {
         self.at(self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints))
     }
 
-    /// The part of a sample since the last change of the members. Earlier releases leave changes out of the hash, so only
-    /// this part is comparable.
+    /// Drops the hashes before the last membership change from `sample`. Earlier releases do not hash membership changes, so hashes cannot
+    /// be compared across one.
     pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
         sample.retain(|(decree, _)| *decree >= self.unchanged_from);
         sample

@@ -143,7 +143,7 @@ impl NodeState {
         self.differs.load(Ordering::Relaxed)
     }
 
-    /// Whether the replica gives its whole state to a member that asks for it.
+    /// Returns whether other members can copy this replica's live state.
     pub(crate) fn offers_state(&self) -> bool {
         self.stored.is_on() || self.service.is_on()
     }

@@ -62,8 +62,8 @@ impl Progress {
         self.finished.store(decree.0, Ordering::SeqCst);
     }
 
-    /// Whether a read that needs decree `at` may run. A consistent read needs the `whole` decree to be executed, whereas a fast read only
-    /// needs its execution to have begun.
+    /// Returns whether a read at decree `at` may run. A consistent read sets `whole`, and waits until the decree is fully executed. A fast
+    /// read waits only until execution of the decree has begun.
     pub fn is_readable(&self, at: Decree, whole: bool) -> bool {
         let reached = if whole { self.finished() } else { self.executed() };
         reached >= at && self.has_usable_state()
@@ -71,7 +71,7 @@ impl Progress {
 
     /// Whether the lease guarantees that the state contains every write that was acknowledged before this call.
     pub fn is_current(&self, now: impl FnOnce() -> Instant) -> bool {
-        // The lease is read first: `passed` is complete only if it is read after the lease has begun.
+        // Read the lease before `passed`. In the opposite order, `passed` could miss decrees that were committed before the lease began.
         self.lease().is_some_and(|until| now() < until) && self.finished() >= self.passed()
     }
 

@@ -76,7 +76,7 @@ struct State {
     requests: Vec<Request>,
     /// Requests for whichever member is primary.
     forwards: Vec<Write>,
-    /// When the first of `requests` was submitted.
+    /// The submission time of the oldest request in `requests`.
     since: Option<Instant>,
     /// A submitter wakes the loop when `requests` and `forwards` together reach this number.
     wanted: usize,
@@ -87,11 +87,12 @@ struct State {
 pub(crate) struct Taken {
     pub(crate) commands: Vec<Command>,
     pub(crate) forwards: Vec<Write>,
-    /// When the first request among the commands has arrived.
+    /// The submission time of the first request in `commands`.
     pub(crate) since: Option<Instant>,
 }
 
-/// Takes a batch, and leaves room for a next one of the same length, so that the submitters need not grow the list under the lock.
+/// Takes the contents of `batch`, and preallocates a buffer of similar size, so that submitters need not reallocate while they hold the
+/// lock.
 fn take_and_reserve<T>(batch: &mut Vec<T>) -> Vec<T> {
     if batch.is_empty() {
         return Vec::new();
@@ -303,9 +304,9 @@ impl RequestQueue {
         Taken { since: state.since, commands: state.take(), forwards: take_and_reserve(&mut state.forwards) }
     }
 
-    /// Sets how many requests must be waiting before a submitter wakes the loop. Returns the number waiting now; if that is at least
-    /// `wanted`, the loop must process them at once. The result is also at least `wanted` if the requests must not be delayed, because
-    /// another command follows them or no request can follow.
+    /// Makes submitters wake the event loop once `wanted` requests are queued, and returns the number queued now. If the result is at least
+    /// `wanted`, the loop must process the queue at once. Returns `usize::MAX` if the queue is draining or holds another command, because
+    /// the requests must not be delayed then.
     pub(crate) fn want(&self, wanted: usize) -> usize {
         let mut state = self.state.lock();
         state.wanted = wanted;

@@ -21,11 +21,11 @@ pub(crate) const MAX_DIGESTS: usize = 8;
 /// After a digest, a member skips further digests for this multiple of that digest's duration, unless they are demanded.
 pub(crate) const MIN_DIGEST_PAUSE: u32 = 10;
 
-/// A digest that takes at most this long does not disturb clients. The primary takes such a digest itself, and a member with a state on
-/// disk takes it again when the set becomes idle.
+/// A digest counts as cheap if it takes at most this long, because clients do not notice it. The primary does not delegate a cheap digest,
+/// and a member with a state on disk recomputes it when the set becomes idle.
 pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
 
-/// What an application says about itself.
+/// The properties that an application declares to the library.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traits {
     /// The application's requests carry a time.
@@ -75,25 +75,28 @@ pub(crate) struct Applied {
     /// How often the application has been asked for a digest, and how long it took the last time.
     pub(crate) digest_count: u64,
     pub(crate) digest_took: Duration,
-    /// The last decree whose request for a digest has ended: the digest is taken, has failed, or is left out.
+    /// The decree of the last completed digest request, whether the digest succeeded, failed or was skipped.
     pub(crate) ended_check: Decree,
-    /// The decree whose digest this member has skipped, unless it has taken a later digest. A digest in progress does not count as skipped.
+    /// The decree of the last digest that this member skipped. Cleared when the member computes a later digest. A digest in progress does
+    /// not count as skipped.
     pub(crate) left_out: Option<Decree>,
-    /// The last decree whose digest this member has left to the secondaries, unless it has taken a later one [V7-65].
+    /// The decree of the last digest that this member delegated to the secondaries. Cleared when the member computes a later digest
+    /// itself [V7-65].
     pub(crate) delegated: Option<Decree>,
-    /// Like `delegated`, but kept when this member takes a later digest.
+    /// The decree of the last delegated digest. Unlike `delegated`, it is not cleared by a later digest.
     pub(crate) last_delegated: Option<Decree>,
     /// The application has applied a batch since the members last took a digest.
     pub(crate) is_unchecked: bool,
-    /// The last decree that asked for a digest, and the last one that may have changed the state.
+    /// The last decree that contained a digest request.
     pub(crate) checked_at: Decree,
+    /// The last decree that may have changed the state.
     pub(crate) changed_at: Decree,
     /// The last attempt to take a digest has failed.
     pub(crate) lacks_digest: bool,
     /// Since startup, the replica has applied a command that is marked for the check for unknown fields.
     pub(crate) has_sealed_command: bool,
     pub(crate) agreement: Agreement,
-    /// The decree of the newest checkpoint or copy that has waited for an agreed digest.
+    /// Checkpoints and state transfers may have to wait for an agreed digest. This is the highest decree for which one of them had to wait.
     pub(crate) to_cover: Option<Decree>,
 }
 
@@ -103,7 +106,7 @@ impl Applied {
         self.digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
     }
 
-    /// The newest decree at which the state has matched a digest in the log. `None` if the application gives no digests.
+    /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application provides no digest.
     pub(crate) fn reproduced(&self) -> Option<Decree> {
         let agreement = &self.agreement;
         let reproduced = if agreement.verdict().is_some() { Decree::ZERO } else { agreement.reproduced };
@@ -115,7 +118,7 @@ impl Applied {
         self.delegated.filter(|decree| *decree > self.agreement.newest())
     }
 
-    /// Begins new checksums after this decree, because this process has not computed the earlier answers.
+    /// Restarts the answer checksums after `decree`, because this process did not compute the earlier answers.
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.answers.restart(decree);
         self.command_checksums.restart(decree);
@@ -139,10 +142,11 @@ pub struct ServiceState {
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version of the service among the other members that this replica is connected to.
     pub(crate) lowest_version: Mutex<Option<u32>>,
-    /// Whether every member is known to read idempotency keys, and whether any member is known not to.
+    /// True if all members are known to support idempotency keys.
     pub(crate) knows_keys: AtomicBool,
+    /// True if some member is known not to support idempotency keys.
     pub(crate) lacks_keys: AtomicBool,
-    /// There is a new digest, or a checkpoint needs one, so the next turn sends reports at once.
+    /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a checkpoint needs a digest.
     pub(crate) has_news: AtomicBool,
     /// As primary, this member leaves digests to the secondaries [V7-65].
     pub(crate) may_delegate: AtomicBool,
@@ -150,13 +154,13 @@ pub struct ServiceState {
     pub(crate) can_be_judged: AtomicBool,
     /// No agreement on a digest can be expected, so checkpoints do not wait for one.
     pub(crate) cannot_agree: AtomicBool,
-    /// The commands up to this decree need no check for unknown fields, as the log of this member or of another one says [V7-53].
+    /// Commands up to this decree are not checked for unknown fields. The value comes from the local log or from a peer's report [V7-53].
     readable_through: AtomicU64,
     /// As primary, this member saves checkpoints itself, because it cannot use the other members' checkpoints.
     pub(crate) saves_itself: AtomicBool,
-    /// Why the last checkpoint has failed at this member, in `save` or during its verification. `failed_save_of_others` is set if it has
-    /// failed at all other members from which a primary could copy it.
+    /// The error from saving or verifying this member's last checkpoint.
     pub(crate) failed_save: Mutex<Option<String>>,
+    /// Set if saving has failed at every peer from which the primary could copy a checkpoint.
     pub(crate) failed_save_of_others: Mutex<Option<String>>,
     /// A member is known to run release 1.1.0 or an earlier one.
     pub(crate) has_earlier_release: AtomicBool,
@@ -169,13 +173,13 @@ impl ServiceState {
         self.traits.get().is_some()
     }
 
-    /// Records that the program has asked the replica to end. A `Replicated` then gives up its backlog, a save and a load, because the next
-    /// start needs none of them. An application with callbacks finishes its work, as in legacy [PROTO-170].
+    /// Records that the program has asked the replica to shut down. A `Replicated` then drops its backlog and cancels any save or load,
+    /// because a restart does not need them. An application with callbacks finishes its work, as in the legacy library [PROTO-170].
     pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::SeqCst);
     }
 
-    /// Whether the application is a `Replicated` that [gives up its work](Self::abandon).
+    /// Returns true if the application is a `Replicated`, and [`abandon`](Self::abandon) has cancelled its remaining work.
     pub fn is_abandoned(&self) -> bool {
         self.is_abandoned.load(Ordering::SeqCst) && self.is_on()
     }
@@ -201,18 +205,18 @@ impl ServiceState {
         Some(DigestKind { version, since: self.checks().digest_since_version.min(version), scheme })
     }
 
-    /// The digest in the log that the state has contradicted.
+    /// Returns the mismatch between the state and a digest in the log, if there is one.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         self.applied.lock().agreement.verdict()
     }
 
-    /// The version of the set, as long as this directory must allow a rollback to builds of that version [V7-63].
+    /// Returns the set's version while a rollback to that version must remain possible, and `None` otherwise [V7-63].
     pub(crate) fn way_back(&self) -> Option<u32> {
         let (own, applied) = (self.traits.get()?.version, self.applied.lock());
         (own > applied.rules.version || applied.agreement.is_disputed()).then_some(applied.rules.version)
     }
 
-    /// The commands up to this decree need no check for unknown fields.
+    /// Returns the decree up to which commands are not checked for unknown fields.
     pub fn readable_through(&self) -> Decree {
         Decree(self.readable_through.load(Ordering::Relaxed))
     }
@@ -223,8 +227,8 @@ impl ServiceState {
 
     /// Whether the commands of this decree need no check for unknown fields [V7-53].
     pub(crate) fn is_readable(&self, decree: Decree) -> bool {
-        // If the service has no digest, a decree that has failed is checked again after a restart. Nothing else would
-        // reveal that a field was ignored.
+        // If the service has no digest, a decree that failed before the restart is always checked again. Without a digest, an ignored field
+        // would go unnoticed.
         let stays_failed = || {
             self.execution_record.has_failed_at(decree)
                 && !self.traits.get().is_some_and(|traits| traits.has_digest)
@@ -232,8 +236,8 @@ impl ServiceState {
         self.execution_record.has_applied(decree) || (decree <= self.readable_through() && !stays_failed())
     }
 
-    /// Whether the checkpoint of this decree may be published. If not, the member asks for a later digest. That digest exposes a state that
-    /// only this build produces, and lets every restarted member check what it has loaded [V7-58].
+    /// Returns whether the checkpoint at `decree` may be published. The state must normally match a later agreed digest first, and this
+    /// call requests that digest. The digest detects a build that diverges, and lets a restarted member verify the checkpoint [V7-58].
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
         let is_excused = self.cannot_agree.load(Ordering::Relaxed) && applied.agreement.verdict().is_none();
@@ -245,16 +249,16 @@ impl ServiceState {
         may
     }
 
-    /// Whether another member may copy the live state, or the set may rely on that state alone. If this member has left a digest to the
-    /// secondaries, its state must first match a later digest, which this call requests. Otherwise a leader with a wrong state, together
-    /// with a member that copied it, could outvote a correct member [V7-65].
+    /// Returns whether the live state may be copied by another member, or become the only state that the set relies on. If this member has
+    /// delegated a digest, its state must first match a later digest, which this call requests. Otherwise a diverged leader and its copy
+    /// could outvote a correct member [V7-65].
     pub(crate) fn may_give_state(&self) -> bool {
         let delegated = self.applied.lock().last_delegated;
         !self.can_be_judged.load(Ordering::Relaxed) || delegated.is_none_or(|decree| self.may_publish(decree))
     }
 
-    /// The failure of the application that keeps the leader from getting a checkpoint, if any. `is_alone` means that the
-    /// leader is the only voter.
+    /// Returns the application's error if a failed save keeps the leader from getting a checkpoint. `is_alone` is true if the leader is the
+    /// only voter.
     pub fn failed_save(&self, is_alone: bool) -> Option<String> {
         let saves_here = is_alone || self.saves_itself.load(Ordering::Relaxed);
         if saves_here { &self.failed_save } else { &self.failed_save_of_others }.lock().clone()
@@ -275,7 +279,7 @@ impl ServiceState {
             || self.applied.lock().time > Time::default()
     }
 
-    /// The time for a new request, if the wall clock here shows `own` at `now`. `None` while too few clocks are known.
+    /// Returns the timestamp for a new request, or `None` while too few clocks are known. `own` is the local wall-clock time at `now`.
     pub fn time(&self, own: Time, now: Instant) -> Option<Time> {
         self.clock.lock().map(|clock| clock.time_for_request(own, now))
     }
@@ -285,7 +289,8 @@ impl ServiceState {
         !matches!(self.repairs.lock().pending, Some(Repair::TakeState(_)))
     }
 
-    /// The first decree that a copied state has to contain. With an earlier state, the replica would fail at the same command again.
+    /// Returns the minimum decree for a copied state. While a `Skip` repair is pending, the copy must be past the failing command, or the
+    /// replica would fail there again.
     pub(crate) fn needed_decree(&self) -> Decree {
         match self.repairs.lock().pending {
             Some(Repair::Skip { position, .. }) => position.decree,
@@ -293,8 +298,8 @@ impl ServiceState {
         }
     }
 
-    /// Reads what a committed vote says about earlier decrees, before execution reaches those decrees. Returns whether the vote has a new
-    /// order to skip a command [V7-52].
+    /// Scans a committed entry for `Skip`, `Digest` and `Readable` requests. They refer to earlier decrees, so they are read ahead of
+    /// execution. Returns true if the entry has a new `Skip` request [V7-52].
     pub(crate) fn read_ahead(&self, vote: &Vote) -> bool {
         if !self.is_on() {
             return false;
@@ -328,7 +333,8 @@ impl ServiceState {
         self.repairs.lock().skips.iter().copied().filter(|skip| skip.decree == decree).collect()
     }
 
-    /// Records an executed decree, with or without commands. `is_given` is false if the state contained the decree already.
+    /// Updates the answer checksums after `decree` is executed. `is_given` is false if the application did not get the decree, because its
+    /// state already contained it.
     pub(crate) fn finish(&self, decree: Decree, is_given: bool) {
         if !self.is_on() {
             return;

@@ -1,4 +1,4 @@
-//! What the threads of a replica know of an application that keeps its state on disk.
+//! Tracks the position of a state on disk, and shares it between the replica's threads.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use crate::types::{Ballot, Decree, Position};
 #[derive(Debug, Default)]
 pub struct Stored {
     is_on: AtomicBool,
-    /// The application is not given the decrees up to this one.
+    /// Execution skips all decrees up to and including this decree.
     skips_through: AtomicU64,
     /// The last decree that the application was given.
     given: AtomicU64,
@@ -22,7 +22,7 @@ pub struct Stored {
     pub(crate) promised: Mutex<Option<Ballot>>,
     /// The position of the newest vote. It is updated only while the state is missing.
     pub(crate) accepted: Mutex<Position>,
-    /// The replica is a working primary, so a pause of its execution would stall the whole set.
+    /// True while this replica is primary and ready. Pausing its execution would then stall the whole set.
     pub(crate) serves_set: AtomicBool,
     /// Held while the state is sent to somebody.
     pub(crate) sending: Mutex<()>,
@@ -56,7 +56,7 @@ impl Stored {
         self.given.store(decree.0, Ordering::Relaxed);
     }
 
-    /// Gives the application a decree, which `execute` executes.
+    /// Runs the `execute` closure for `decree`. The state is marked as half applied meanwhile, so that a panic can be detected.
     pub(crate) fn execute<T>(&self, decree: Decree, execute: impl FnOnce() -> T) -> T {
         self.give(decree);
         self.is_midway.store(true, Ordering::Relaxed);

@@ -22,8 +22,8 @@ pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> 
     Ok(())
 }
 
-/// Deletes old checkpoints if the disk has no space for the metadata files and the journal that startup writes. Deletes nothing if the
-/// directory may belong to another member.
+/// Deletes old checkpoints if startup lacks the disk space for its metadata files and journal. Deletes nothing if the directory may belong
+/// to another member.
 pub(super) fn make_room(start: &Start<'_>) {
     let is_own = |path: &PathBuf| match IdentityAtStart::read(&**start.disk, path) {
         IdentityAtStart::Kept(identity) => identity.member == start.node.id,
@@ -62,8 +62,7 @@ pub(super) fn open_journal<J>(
         .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: source(error) })
 }
 
-/// Opens the data directory, and completes its log with the records that the journal holds from before this start. The
-/// journal then forgets those records.
+/// Opens the data directory, and recovers missing log records from the journal. The journal then drops the recovered records.
 pub(super) fn open(
     start: &Start<'_>,
     journal: Option<&impl StartJournal>,

@@ -15,8 +15,8 @@ pub enum StartError {
     /// The directory belongs to another member [V7-25].
     #[error(transparent)]
     OtherMember(Box<OtherMember>),
-    /// This member has voted with members that the caller's list lacks. This error is never returned: the replica waits for a later
-    /// configuration, and reports that it waits [V7-54].
+    /// The given member list omits members of the recorded list. This error is never returned: the replica instead waits for a later
+    /// configuration, and reports why it waits [V7-54].
     #[error(
         "this directory has voted with members that the given list lacks, or has with another right to vote: start it with its earlier \
          list, and change the members while the set runs (see docs/RECOVERY.md#the-lists-of-members-differ)"

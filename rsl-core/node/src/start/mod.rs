@@ -48,7 +48,7 @@ pub trait StartTarget: RestoreTarget {
 
 /// An open journal, as a starting replica uses it. Other replicas may use it at the same time.
 pub trait StartJournal {
-    /// Calls `read` with the journal's records of earlier processes.
+    /// Calls `read` with the records that earlier processes left in the journal.
     fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T;
 
     /// Records durably that the journal records with this key are no longer needed, because their logs are synced.
@@ -190,8 +190,8 @@ impl Start<'_> {
         let journal = journal.zip(key.transpose()?);
         let way_back = target.way_back();
         if resume.is_some() || way_back.is_some() {
-            // Serve older logs too. Copying a store takes far longer than fetching logs, and the receiver cannot vote meanwhile. Also, an
-            // earlier build cannot use a newer build's checkpoint at all [XFER-54] [V7-63].
+            // Serve older logs too, so that lagging members can catch up without a copy of the state. Copying a store is far slower, and
+            // the receiver cannot vote meanwhile. Also, an older build cannot load a newer build's checkpoint [XFER-54] [V7-63].
             directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
@@ -253,8 +253,8 @@ impl Start<'_> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
         let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
-        // Even a sole member may find a state to copy: if its log may be incomplete, it may not know the current members, and recently
-        // removed members still offer their state.
+        // A sole member has nobody to copy a state from, with two exceptions. If its log may be incomplete, its member list may be stale.
+        // And just after a membership change, the removed members still offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
         if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);

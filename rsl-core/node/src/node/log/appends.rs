@@ -15,7 +15,8 @@ pub(crate) struct Appends {
     durable: AppendSeq,
     /// Batches with votes that may not be durable yet: the last append and the lowest decree of each.
     unlogged: VecDeque<(AppendSeq, Decree)>,
-    /// The newest contents for the progress file, and the append that must be durable before they are written, if any.
+    /// The latest contents for the progress file. If their write is still pending, the second value is the append that must become durable
+    /// first.
     note: Option<(format::Progress, Option<AppendSeq>)>,
     pub(crate) outbox: Outbox,
 }
@@ -35,8 +36,8 @@ impl Appends {
         self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
     }
 
-    /// Returns what the current batch writes to the progress file. A new log file or configuration is recorded there before its first
-    /// record is acknowledged. Any other update goes into a separate, later batch, so that it delays no acknowledgement [HARD-398].
+    /// Returns the progress-file update to write with the current batch, if any. A new log file or configuration is written at once, before
+    /// its first record is acknowledged. Other updates are deferred to a later batch, so that they delay no acknowledgement [HARD-398].
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
             let is_due = self.has_progress();
@@ -50,7 +51,7 @@ impl Appends {
         (!is_advance).then_some(new)
     }
 
-    /// Notes a batch that ends with `through`, and the lowest decree of its votes.
+    /// Records that a batch was submitted to the log. `through` is the batch's last append, and `first_vote` is its lowest decree.
     pub(crate) fn submitted(&mut self, through: AppendSeq, first_vote: Option<Decree>, progress: &Progress) {
         self.last = through;
         if let Some(first) = first_vote {

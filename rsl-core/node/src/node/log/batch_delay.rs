@@ -22,9 +22,9 @@ use crate::engine::{Command, Role};
 use crate::shared::{RequestQueue, Taken};
 use crate::types::Instant;
 
-/// The minimum and maximum time to wait for a vote's result. Within these limits, the wait is four times the previous vote's duration.
-/// Afterwards the waiting requests go to the engine anyway, which has its own queue. A secondary always uses the minimum, because only its
-/// engine can tell a caller in time that no primary has taken a request.
+/// The lower and upper bound of the timeout for an entry in flight. The timeout is four times the previous commit latency. When it expires,
+/// the buffered requests move to the engine's own queue. A secondary always uses the lower bound, because a forwarded request can only time
+/// out inside the engine.
 const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
 /// The longest wait for returning clients, however slow the last vote was.
@@ -57,7 +57,7 @@ pub(crate) struct BatchDelay {
     /// Several votes may be in flight.
     is_pipelining: bool,
     pace: Pace,
-    /// When the waiting requests may go to the engine although the current vote has not ended.
+    /// The time at which the buffered requests go to the engine, even if the previous entry is still in flight.
     leaves_at: Option<Instant>,
     /// A score of recent overlaps, at most 8: a vote that begins during another adds 2, and the end of a vote subtracts 1.
     overlaps: u8,
@@ -116,7 +116,7 @@ impl BatchDelay {
             _ => {}
         }
         self.phase = Phase::Idle;
-        // A request that arrives after the check below wakes the loop.
+        // Arm the wake-up before draining the queue, so that no later request is missed.
         request_queue.want(1);
         let taken = request_queue.take();
         let count = |command: &Command| match command {
@@ -152,7 +152,7 @@ impl BatchDelay {
         if waiting > 0 && now >= next_at {
             return true;
         }
-        // Arriving requests are used to wake the loop, because timers have only millisecond precision. It is enough that some of them do.
+        // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by half.
         if request_queue.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
             self.leaves_at = Some(next_at);
         }
@@ -195,8 +195,8 @@ impl BatchDelay {
         self.is_pipelining && self.pace.is_network_bound()
     }
 
-    /// Records whether the clients sent their next requests in time. Waiting in vain costs more than a successful wait
-    /// gains, so it must be rare.
+    /// Records whether the clients sent their next requests in time. After a miss, the wait for clients backs off exponentially, because a
+    /// miss costs more than a hit gains.
     fn learn(&mut self, came: bool) {
         if came {
             self.next_rest = (self.next_rest / 2).max(1);
@@ -251,7 +251,7 @@ impl BatchDelay {
         self.rest = self.rest.saturating_sub(1);
     }
 
-    /// When the waiting requests must be checked again without any other event.
+    /// Returns the time at which the event loop must wake up to check the buffered requests.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.phase {
             Phase::Idle => None,

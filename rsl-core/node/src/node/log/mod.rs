@@ -1,4 +1,4 @@
-//! The writes that are not durable yet, the messages that wait for them, and when requests go to the engine.
+//! Tracks pending log writes and the messages that wait for them, and batches requests for the engine.
 
 mod appends;
 mod batch_delay;

@@ -24,7 +24,7 @@ const RECEIPT_INTERVAL: Duration = Duration::from_millis(100);
 /// The slowest rate that is assumed for a peer that sends no receipts, in microseconds per byte: 1 Mbit/s.
 const MAX_MICROS_PER_BYTE: u64 = 8;
 
-/// What has to be done about one connection.
+/// An action to take on a silent or closed connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
     Probe,
@@ -87,7 +87,7 @@ impl Links {
         self.due_at
     }
 
-    /// The members of this configuration, except `own`, are the peers from here on.
+    /// Replaces the tracked peers with the members of `configuration`, except `own`.
     pub(crate) fn enter(&mut self, configuration: &Configuration, own: MemberId) {
         let mut earlier = std::mem::take(&mut self.links);
         let peers = configuration.members.nodes.iter().map(|node| node.id).filter(|member| *member != own);
@@ -145,7 +145,7 @@ impl Links {
             .filter_map(|(member, link)| Some((link.announcement?.max_vote_len?.get().into(), *member)))
     }
 
-    /// Starts the wait for an answer, if `message` is a question on connections that this replica has opened.
+    /// Starts the reply timeout for each recipient, if `message` expects a reply. Only outbound connections are tracked.
     pub(crate) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
         let peers = match to {
             Destination::Connection(_) => return,
@@ -168,7 +168,8 @@ impl Links {
     /// Starts the wait for the answer to a probe of this member.
     pub(crate) fn expect_answer(&mut self, now: Instant, member: MemberId) {
         let until = now + self.patience;
-        // A peer that has never answered the greeting may be refused or unreadable, and a new connection would not change that.
+        // Start no timeout if the peer has never replied on this connection. Its messages may be refused or undecodable, and reconnecting
+        // would not help.
         if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
             link.silence.get_or_insert(Silence { until, is_probed: false });
             self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));

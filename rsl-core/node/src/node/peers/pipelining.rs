@@ -7,7 +7,7 @@ use crate::node::right_to_vote::IdentityState;
 use crate::node::{Environment, NodeSettings};
 use crate::types::{Decree, Instant};
 
-/// How long the first primary of a set waits to learn that a connected founder is not a legacy one.
+/// The first primary of a set waits this long for a connected founder to show that it does not run the legacy library.
 const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -48,8 +48,8 @@ impl PipeliningSwitch {
         if is_new && core.role() == Role::Primary {
             self.founds_until = now + FOUNDING_PERIOD;
         }
-        // After the founding period, only the setting `pipelining` counts, because an operator who has swapped a legacy
-        // founder may want to swap it back.
+        // After the founding period, pipelining starts only if the `pipelining` setting is on. Starting it automatically would keep the
+        // operator from moving a founder back to the legacy library.
         let is_wanted = self.is_wanted || now < self.founds_until;
         Some(
             (is_new && !environment.has_legacy_peers())

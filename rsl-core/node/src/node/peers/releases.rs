@@ -12,7 +12,8 @@ use crate::node::right_to_vote::IdentityState;
 use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
 use crate::wire::Announcement;
 
-/// How long after the first election the set counts as being founded. Version 7 begins a few votes after that election.
+/// The founding of a set counts as in progress for this long after the first election, because protocol version 7 starts only a few entries
+/// later.
 const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
 /// A feature that a set can use from its founding, and that the legacy library lacks.
@@ -62,7 +63,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Whether the replica has witnessed the founding of its set since it started, and whether the founding is over.
+/// The progress of the set's founding, as this replica has observed it since startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Founding {
     #[default]
@@ -113,7 +114,8 @@ impl Founding {
         }
     }
 
-    /// Describes why a member with these features cannot follow the set. The text completes a sentence whose subject is that member.
+    /// Returns why a member with these features cannot follow the set, if it cannot. The text has no subject, so the caller must prefix it
+    /// with the member.
     fn obstacles_for(cx: &Context, features: u64) -> Option<String> {
         let members = cx.state.configuration.lock().members.clone();
         let all = Obstacle::all_in(&members, cx.core.is_pipelining(), cx.state.stored.is_on());

@@ -10,8 +10,8 @@ use crate::storage::OpenMode;
 use crate::types::{Ballot, Decree, MemberId, Node, ProtocolVersion};
 use crate::wire::{Announcement, Header, Join, LogRange, Message};
 
-/// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, the removed members
-/// may be the only ones with a state. They keep inviting the new members until the new members have committed an entry.
+/// Additional sources for a replica that lacks its state: the learn ports of the replicas that invited it to join. After a membership
+/// change, only the removed members may have a state. Removed members keep sending invitations until the new members commit an entry.
 #[derive(Debug, Default)]
 pub(crate) struct Inviters(VecDeque<SocketAddrV4>);
 
@@ -45,7 +45,7 @@ impl Inviters {
     }
 }
 
-/// The possible sources of a checkpoint that the application has asked for, and the conditions for that checkpoint.
+/// Describes a checkpoint copy that the application has requested: the peers to ask, and the conditions that the checkpoint must meet.
 #[derive(Debug)]
 pub struct Sources {
     /// The learn ports of the peers.

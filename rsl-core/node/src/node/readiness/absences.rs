@@ -39,7 +39,7 @@ pub(crate) enum News {
 pub(crate) struct Absences {
     own: MemberId,
     patience: Duration,
-    /// A member counts only if its last acknowledgement is younger than this.
+    /// A member counts as absent once its last acknowledgement is this old.
     lately: Duration,
     check_at: Instant,
     absent: BTreeMap<MemberId, Absence>,

@@ -13,7 +13,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct Lag {
     /// Decrees that wait for execution, and when each was chosen.
     samples: VecDeque<(Decree, Instant)>,
-    /// The committed decree when the replica became primary or secondary. The decrees up to it were learned, and may be of any age.
+    /// The last committed decree at the time when the replica became primary or secondary. The replica fetched the decrees up to here while
+    /// catching up, so their commit times are unknown.
     learned: Decree,
     limits: Limits,
 }
@@ -23,7 +24,8 @@ impl Lag {
         Lag { limits, ..Lag::default() }
     }
 
-    /// Notes the progress after a turn. `follows` means that the replica was primary or secondary before that turn.
+    /// Records the committed and the executed decree after an iteration of the event loop. `follows` is true if the replica was already
+    /// primary or secondary before that iteration.
     pub(crate) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
         if !follows {
             self.learned = passed;
@@ -43,7 +45,7 @@ impl Lag {
         executed < self.learned || self.waited(now, executed) > limit
     }
 
-    /// For how long the oldest decree after `executed` has been committed.
+    /// Returns how long the oldest unexecuted decree has waited since its commit.
     pub(crate) fn waited(&self, now: Instant, executed: Decree) -> Duration {
         let oldest = self.samples.iter().find(|(decree, _)| *decree > executed);
         oldest.map_or(Duration::ZERO, |(_, at)| now.since(*at))

@@ -22,13 +22,13 @@ pub(crate) struct Trouble {
     pub(crate) has_lost_files: bool,
     /// A reason for not being ready that already has its own message in the diagnostic log.
     pub(crate) reported: Option<String>,
-    /// Reasons for not being ready. The first takes precedence over the engine's reasons, and the second applies only if the
-    /// engine has none.
+    /// Set while the replica waits for its set's identity or members. This reason takes precedence over the engine's reasons.
     pub(crate) awaited_identity: Option<String>,
+    /// Set while a newer build has yet to match an agreed digest. This reason is reported only if the engine has none.
     pub(crate) awaited_confirmation: Option<String>,
 }
 
-/// Why this replica is not ready to vote, or to lead within an election delay. `None` if it is ready.
+/// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead within an election delay.
 pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<String> {
     let of_engine =
         || cx.core.unready(now).map(|why| refusal(cx, &why, now).unwrap_or_else(|| why.to_string()));
@@ -36,7 +36,7 @@ pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<St
     own.or(trouble.awaited_confirmation).or_else(|| lagging(&cx.lag, &cx.absences, &cx.state.progress, now))
 }
 
-/// The reason for not being ready, if the execution trails the log by too much.
+/// Returns a message for the operator if execution lags so far behind the log that the replica is not ready.
 pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: Instant) -> Option<String> {
     lag.exceeds(absences.lately(), now, progress.finished()).then(|| {
         format!(

@@ -36,13 +36,14 @@ struct Peer {
 /// A difference between members, and which side is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Difference {
-    /// A majority agrees with this replica.
+    /// The named member has diverged: a majority agrees with this replica.
     Theirs(MemberId, Decrees),
-    /// No majority is known to agree or to disagree with this replica.
+    /// The named member and this replica differ, and neither is known to have a majority on its side.
     Undecided(MemberId, Decrees),
     /// A majority agrees on a value that differs from this replica's.
     Own(Decrees),
-    /// The state contradicts a digest in the log. A build that changes the digest on purpose needs `next_version`.
+    /// This replica's state does not match a digest in the log. The alert tells the operator to use `next_version` as the service's version
+    /// if the digest was changed on purpose.
     Verdict { verdict: Verdict, next_version: u32 },
 }
 
@@ -136,7 +137,7 @@ pub(crate) struct Differences {
 }
 
 impl Differences {
-    /// Makes room in `peers` for a sender. The sender need not be among the `members`, because this replica may have missed a change.
+    /// Makes room in `peers` for `caller`. Non-members are tracked too, because this replica may have missed a membership change.
     pub(crate) fn make_room(&mut self, caller: MemberId, members: &MemberSet, limits: &Limits) {
         let worth = |peer: &Peer| (peer.different.is_some(), peer.heard_at);
         limits.make_room(&mut self.peers, caller, |other| members.contains(other), worth);
@@ -163,13 +164,13 @@ impl Differences {
         self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
     }
 
-    /// Drops the peers' samples after a membership change, because an earlier release leaves such changes out of its checksum. Known
-    /// differences are kept.
+    /// Drops the peers' checksums after a membership change, except for members that are known to differ. Earlier releases do not hash
+    /// membership changes, so checksums cannot be compared across one.
     pub(crate) fn enter(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
 
-    /// The decrees in which a member is known to differ.
+    /// Returns the range of decrees in which `member` is known to differ from this replica.
     pub(crate) fn of(&self, member: MemberId) -> Option<Decrees> {
         Some(self.peers.get(&member)?.different?.0)
     }
@@ -179,8 +180,8 @@ impl Differences {
         Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
     }
 
-    /// Among the peers' samples of hashes that include `decree`, returns the sample that starts earliest. Empty if there is none, or if
-    /// another of these samples contradicts it.
+    /// Returns a peer's history hashes that include the hash at `decree`, preferring the sample that reaches back furthest. The result is
+    /// empty if no peer has reported that hash, or if another such sample contradicts the preferred sample.
     pub(crate) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
         let reaches =
             |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);

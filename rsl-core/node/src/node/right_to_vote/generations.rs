@@ -38,7 +38,7 @@ impl Demand {
     }
 }
 
-/// The last report of another member, and the process that has made it.
+/// The generation and log position that a peer last reported, and the process that sent the report.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     demand: Demand,
@@ -50,9 +50,9 @@ pub(crate) struct Generations {
     /// The generation of this directory, and the highest generation that any peer remembers for this member.
     own: u64,
     remembered: Option<u64>,
-    /// The highest generation and log position that another member has expected, and that this directory did not have.
+    /// The highest `Demand` from a peer that this directory has failed to meet.
     unmet: Option<Demand>,
-    /// How far the log was known to reach at startup. `Reach::ALL` once the member has lost or regained the right to vote.
+    /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to vote.
     began_with: Reach,
     is_in_doubt: bool,
     /// The other members of the configuration, and what is known of them.
@@ -105,8 +105,8 @@ impl Generations {
         }
     }
 
-    /// How far the log reached at startup, for the announcement. A member whose log may be incomplete announces `Reach::ALL`, because it
-    /// will have caught up before the others count it again.
+    /// Returns the startup log position to announce to peers. A member whose log may be incomplete announces `Reach::ALL`, because it
+    /// catches up before it votes again.
     pub(crate) const fn began_with(&self) -> Reach {
         if self.is_in_doubt { Reach::ALL } else { self.began_with }
     }
@@ -117,8 +117,8 @@ impl Generations {
             return false;
         }
         (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Reach::ALL);
-        // The new generation also exceeds the newest decree, and so any earlier generation that no peer has reported. A founder has no
-        // earlier generation, and needs no new one.
+        // Choose a generation above the newest decree too. It then exceeds all of this member's earlier generations, even those that no
+        // peer has reported. A founder has no earlier generation, so it skips this step.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
             self.own =
                 self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(MAX_GENERATION) + 1;
@@ -126,8 +126,8 @@ impl Generations {
         true
     }
 
-    /// Records what a peer remembers about this member. Returns whether that reveals a loss of data that this member did not know of.
-    /// `reach` is the current end of the log.
+    /// Compares this directory with the generation and log position that a peer remembers for this member. Returns true if the comparison
+    /// reveals new data loss. `reach` is the current end of the log.
     pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder, reach: Reach) -> bool {
         let (decree, reach) = match reminder.held_in_this_run {
             Some(held) => (held, reach),
@@ -187,11 +187,10 @@ impl Generations {
             _ => return false,
         };
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return false };
-        // Only with linked votes (protocol version 7) is an entry's ballot never below that of earlier entries. Other
-        // ballots are not compared.
+        // Compare ballots only for linked entries (protocol version 7). In earlier versions, a later entry may have a lower ballot.
         let ballot = linked_ballot.map_or(u64::MAX, |number| u64::from(number) << 32 | u64::from(u32::MAX));
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
-        // Compare only the log position, because a delayed announcement may have reset the caller's generation to an earlier value.
+        // Compare only the log position. The sender's generation may be stale, because announcements can arrive late.
         let is_less = |demand: Demand| !demand.is_met_by(generation.max(demand.generation), reach);
         self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
     }

@@ -44,13 +44,13 @@ pub(crate) struct IdentityState {
     history: Arc<Mutex<History>>,
     /// The configuration in which the engine works.
     configuration: Configuration,
-    /// At the last announcement: whether the replica was primary, and its current checkpoint.
+    /// Whether this replica was primary, and which checkpoint was current, when it last announced itself to its peers.
     announced: (bool, Option<Decree>),
     /// The decree of the last checkpoint that the engine has ordered.
     saving: Option<Decree>,
     /// The checkpoint that last triggered a write of the identity file. Used only while the identity is provisional [V7-48].
     bound_to: Option<Decree>,
-    /// The history hashes that the source of a checkpoint has reported.
+    /// The history hashes for the checkpoint that is being copied, as a peer has reported them.
     pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
     /// The file has to be written before the next message or record.
@@ -59,8 +59,9 @@ pub(crate) struct IdentityState {
     founds_with_pipelining: bool,
     /// Until this time, the replica waits for the listed members to report the identity of their set.
     pub(crate) asks_list_until: Instant,
-    /// The earliest time to write the progress of the other members, and the earliest time to retry a failed write.
+    /// The earliest time at which the peers' log positions are persisted again.
     progress_at: Instant,
+    /// The earliest time at which a failed write is retried.
     retry_at: Instant,
 }
 
@@ -112,7 +113,7 @@ impl IdentityState {
         }
     }
 
-    /// When [`step`](Self::step) must run next, even without a message.
+    /// Returns the deadline for the next call of [`step`](Self::step).
     pub(crate) fn deadline(&self, core: &Engine) -> Option<Instant> {
         self.machine.deadline(view(core)).filter(|_| self.writing.is_none())
     }
@@ -120,14 +121,14 @@ impl IdentityState {
     /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
     pub(crate) fn is_adrift(&self, core: &Engine) -> bool {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
-        // Entries learned from a member without an identity do not tie the directory to a set.
+        // A member that has never voted counts as new even if its log has entries, because their source had no set identity.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
         self.machine.settled().is_none()
             && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
     }
 
-    /// Whether the replica was started with a list of members that differs from the list with which it has voted in this configuration. If
-    /// so, it does not participate in this configuration, and uses the given list only to find a later configuration [V7-54].
+    /// Returns true if the member list given at startup differs from the list recorded for `configuration`. The replica then does not
+    /// participate in that configuration, and uses the given list only to discover a later configuration [V7-54].
     pub(crate) fn has_other_list_for(&self, configuration: u32) -> bool {
         self.files.has_other_list && configuration <= 1
     }
@@ -168,7 +169,8 @@ impl IdentityState {
         actions.push(self.announce(core));
     }
 
-    /// Whether this member may switch to the sender's set, because a script has deleted this member's logs and checkpoints [V7-55].
+    /// Returns whether this member may switch to the sender's set. That is allowed only after a script has deleted this member's logs and
+    /// checkpoints [V7-55].
     pub(crate) fn may_leave_for(&self, from: &Origin, message: &Message) -> bool {
         self.record.past.is_cleaned && self.writing.is_none() && self.machine.is_source(from, message)
     }
@@ -178,9 +180,11 @@ impl IdentityState {
         self.record.is_provisional
     }
 
-    /// Whether this member replaces its provisional set identity with `set`. Members that are swapped a second time choose a new identity,
-    /// unless enough of them still have the first. But a different set, restored from copies of legacy directories, also has a provisional
-    /// identity. So the sender must prove that it has the same history [V7-48].
+    /// Returns whether this member should replace its provisional set identity with `set`.
+    ///
+    /// A set may choose a new identity when its members return to the legacy library and are then swapped again. But an unrelated set that
+    /// was restored from legacy directories also has a provisional identity. To tell the two cases apart, the sender must prove that it has
+    /// the same history [V7-48].
     pub(crate) fn yields_to(&self, set: SetId, reminder: &Reminder, committed: Decree) -> bool {
         let agrees = |stated: Statement| {
             let history = self.history.lock();
@@ -206,8 +210,8 @@ impl IdentityState {
         self.adopt(now, set, core, actions);
     }
 
-    /// The features that a member announced last. They are remembered while that member is silent, and across restarts
-    /// of this replica [V7-56].
+    /// Returns the features that `member` last announced. They are persisted, so they stay known while the member is down, and after this
+    /// replica restarts [V7-56].
     pub(crate) fn features_of(&self, member: MemberId) -> Option<u64> {
         if member == self.record.identity.member {
             return Some(self.machine.announcement().features);
@@ -233,9 +237,10 @@ impl IdentityState {
         self.record.past.resumes_pipelining
     }
 
-    /// Records which founders this member or its peers have seen running, until this member first votes. Such a founder
-    /// may have committed entries while this member was cut off. If that founder's directory is wiped, the founder must
-    /// be told that it has run before [V7-54].
+    /// Records which founders this member or its peers have seen running. The record is kept until this member first votes.
+    ///
+    /// Those founders may have committed entries while this member was cut off. If one of them later loses its directory, the record shows
+    /// that it is not new [V7-54].
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
             let (heard, stated) = self.machine.founders_met();
@@ -250,7 +255,7 @@ impl IdentityState {
         }
     }
 
-    /// The founders that are recorded as having been seen running. 0 if that record is for another list of members.
+    /// Returns a bit set of the founders that were seen running. Returns 0 if the stored bit set belongs to a different member list.
     fn founders_met(&self) -> u64 {
         let (list, met) = self.record.met;
         if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
@@ -274,8 +279,8 @@ impl IdentityState {
             Founding::ListsDiffer => stated,
             _ if self.has_other_list_for(self.configuration.number) => Founding::ListsDiffer,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            // Require answers from all members, because another founder may have started without seeing the existing history. If the log
-            // has entries, all members must answer anyway.
+            // Founding needs replies from all members here, because the set may have a history that another founder has not seen. If the
+            // local log has entries, all replies are required anyway.
             Founding::Open | Founding::From(_)
                 if (past.has_met_history || misses_founder) && core.reached().0.ballot == Ballot::EMPTY =>
             {
@@ -302,7 +307,7 @@ impl IdentityState {
         statement
     }
 
-    /// The header of a message that says nothing about votes.
+    /// Returns a message header with this member's id, and with an empty decree and ballot.
     pub(crate) fn header(&self, core: &Engine) -> Header {
         Header::new(core.version(), self.record.identity.member, Decree::ZERO, 0, Ballot::EMPTY)
     }
@@ -362,7 +367,7 @@ impl IdentityState {
         );
         let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
         (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
-        // With pipelining, the legacy library can never use this directory again, so the identity stops being provisional.
+        // The set identity is provisional only while a return to the legacy library is possible. Pipelining rules that out.
         let is_provisional = ballot.is_some() && (self.record.is_provisional || past.has_legacy_member());
         if std::mem::replace(&mut self.record.is_provisional, is_provisional) != is_provisional {
             self.generations.note_unwritten();
@@ -392,7 +397,8 @@ impl IdentityState {
         self.configuration = configuration.clone();
         self.machine.enter(configuration);
         self.generations.enter(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
-        // Non-voting members rule out a return to the legacy library, so the file says so before the first vote of the configuration.
+        // Non-voting members rule out a return to the legacy library. Persist that in the identity file before the configuration's first
+        // entry.
         let has_non_voting = nodes.iter().any(|node| !node.is_voting());
         if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
             self.write_first();
@@ -400,7 +406,7 @@ impl IdentityState {
         self.follow(core, true, actions);
     }
 
-    /// The subject and the decrees of the difference that has stopped the replica, even before its last restart.
+    /// If the replica has stopped because it diverged, returns what differed and in which range of decrees. The result survives a restart.
     pub(crate) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
         Some((self.record.differs_in, self.record.differs?))
     }
@@ -411,8 +417,8 @@ impl IdentityState {
         self.write_first();
     }
 
-    /// Returns the next action, if any: a step towards agreeing on the set's identity, or a write of the identity file
-    /// with new facts about the peers.
+    /// Returns the next action, if any. The action either advances the agreement on the set's identity, or persists new information about
+    /// the peers.
     pub(crate) fn step(
         &mut self,
         now: Instant,

@@ -15,13 +15,13 @@ use crate::types::Position;
 pub enum MetadataWrite {
     /// Removes the marker file of `rsl vouch` after its use, so that it cannot also apply to a later loss of data.
     ForgetVouch,
-    /// The directory lacks its history up to this position. `None`: the directory lacks nothing.
+    /// Records that the member has lost its history up to this position. `None` clears the record.
     Returning(Option<Position>),
     /// The member has lost all of its history, and is joining another set.
     ForgetHistory,
     /// The member has no more lost log entries to fetch again.
     Relearned,
-    /// The identity file has new contents, on which the next actions depend.
+    /// Writes the identity file, because the following actions depend on its new contents.
     Identity,
     /// Writes the small files again, because they may have been deleted with other files.
     Renew,
@@ -52,16 +52,17 @@ impl MetadataWrite {
     }
 }
 
-/// The metadata that the directory has, and the writes that are not durable yet.
+/// Tracks the contents of the directory's metadata files, and the pending writes to them.
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryMetadata {
     return_mark: Option<Position>,
     pub(crate) is_vouched: bool,
-    /// The marker file of `rsl vouch` was used after the last check of the files began, so that check may still report the marker.
+    /// True if the `rsl vouch` marker file was consumed after the last directory check began. That check's result may then be stale.
     pub(crate) has_used_vouch: bool,
     has_relearned: bool,
-    /// The writes for the next batch, and the number of those that are not durable yet.
+    /// The writes to include in the next batch.
     due: Vec<MetadataWrite>,
+    /// The number of scheduled writes that are not durable yet.
     unwritten: usize,
     held: Vec<Action>,
     limits: Limits,
@@ -109,8 +110,8 @@ impl DirectoryMetadata {
         }
     }
 
-    /// Orders the writes that record the engine's right to vote. They must finish before any fetched record is logged, and
-    /// before the replica votes.
+    /// Schedules the writes that persist whether this member may vote. These writes must finish before the replica logs a fetched record or
+    /// votes.
     pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
         let has_ended = mark.is_none() && self.return_mark.is_some();
         if has_ended || (self.is_vouched && !must_relearn) {

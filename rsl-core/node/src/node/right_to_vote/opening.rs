@@ -84,7 +84,8 @@ pub(crate) fn open_identity(
         return Ok(record);
     };
     let (known, was_cleaned) = (record.identity, record.past.is_cleaned);
-    // ChangeReplicaSet has added this member to a configuration that has run without it, so the member has lost no promise.
+    // Detect that `ChangeReplicaSet` has added this member to an existing configuration. The member never voted in that configuration, so
+    // it cannot have lost a promise.
     let is_named = |configuration: &Configuration| {
         let own = configuration.members.nodes.iter().filter(|listed| listed.id == node.id).cloned().collect();
         let entries = ListHash::entries(&MemberSet { nodes: own, ..MemberSet::default() });
@@ -113,8 +114,8 @@ pub(crate) fn open_identity(
              (see docs/RECOVERY.md#an-old-directory)",
             known.member
         );
-        // Mark the log as incomplete before replacing the identity. After a crash in between, only the old identity
-        // shows that this marker is needed.
+        // Mark the log as incomplete first, and replace the identity second. In the opposite order, a crash in between would leave no sign
+        // that the directory came from another member.
         directory.disown().map_err(failed)?;
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
         (record.generation, record.members) = (0, Vec::new());
@@ -158,7 +159,8 @@ fn examine_history(
         )
     };
     let owner = known.map_or(own, |known| known.identity.member);
-    // A directory restored from a backup also holds another member's checkpoint, but no replica has ever run in it.
+    // Another member's checkpoint indicates a script only if a replica has run in this directory. A freshly restored backup holds such a
+    // checkpoint too.
     let has_run = known.is_some_and(|known| known.past.voted_in > 0)
         || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
     let is_seed = |decree: &Decree| {
@@ -172,16 +174,16 @@ fn examine_history(
     ))
 }
 
-/// How the caller's list relates to the one that the directory has recorded for its first configuration.
+/// The result of comparing the member list given at startup with the list recorded for the first configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GivenList {
     /// The given list equals the recorded list, extends it, or is not used.
     Fits,
     /// The given list adds members to a set with one member.
     GrowsSoleMember,
-    /// The given list lacks a recorded member, or it differs from the recorded list and the directory has a checkpoint. If a checkpoint can
-    /// be loaded, its members are used. Otherwise the given list may belong to a later configuration, so the replica starts, but only to
-    /// ask for that configuration.
+    /// The given list conflicts with the recorded list: it omits a member, or it differs in any way while a checkpoint exists. The replica
+    /// uses the checkpoint's members if it can load a checkpoint. Otherwise it starts only to discover a later configuration, to which the
+    /// given list may belong.
     Other,
 }
 
@@ -214,9 +216,10 @@ pub(crate) fn check_list(
     Ok(GivenList::Fits)
 }
 
-/// Makes the sole member of a set the founder of the longer list, if its log is complete. That member has the whole history and has never
-/// voted with the longer list, so the added members may begin from its history, even if they are a majority. One write records both the
-/// list and the founding, because startup may be interrupted [V7-54].
+/// Handles a one-member set that restarts with a longer member list. If the member's log is complete, the member founds the larger set.
+///
+/// The added members may start from that log even if they are a majority, because the sole member has the whole history and has never voted
+/// with the longer list. A single write persists both the list and the founding, because startup may be interrupted [V7-54].
 pub(crate) fn found_longer_list(
     given: &MemberSet,
     directory: &Directory,
@@ -233,7 +236,7 @@ pub(crate) fn found_longer_list(
         .map_err(|source| DirectoryError::Io { path: directory.path().to_owned(), source })
 }
 
-/// Writes the identity file, and only logs a failure. Nothing depends on the file yet, and the replica rewrites it before that changes.
+/// Writes the identity file. A failure is only logged, because the replica writes the file again before it relies on the contents.
 fn write_identity(directory: &Directory, record: &DirectoryRecord) {
     if let Err(error) = directory.write_record(record) {
         tracing::error!(%error, "the identity file cannot be written");
@@ -248,8 +251,8 @@ fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
     }
 }
 
-/// If the directory `own` is empty, finds a neighbouring member directory with a history that this replica may have written under another
-/// id. That directory's member must be unlisted and, if a port is recorded, must have used this replica's port.
+/// Detects a changed member id. If the directory `own` has no history, returns a sibling directory that has one. The sibling's owner must
+/// not be in the member list, and its recorded port, if any, must be this replica's port.
 pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
     let disk = &**start.disk;
     let has_history = |path: &Path| {

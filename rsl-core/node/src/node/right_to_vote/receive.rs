@@ -46,8 +46,8 @@ impl Refusals {
         self.other_history_at.retain(|member, _| members.contains(*member));
     }
 
-    /// Whether this is a status response from a member that has just refused this replica because their histories differ. Given that
-    /// response, the engine would fetch the other history and append it to its own.
+    /// Returns true for a status response from a member that recently reported a different history. The engine must not see the response,
+    /// or it would append that member's entries to the local log.
     fn is_of_other_history(&self, now: Instant, message: &Message) -> bool {
         let refused_at = self.other_history_at.get(&message.header().member);
         message.kind() == Kind::StatusResponse
@@ -70,7 +70,8 @@ struct Arrival<'a> {
     caller: Option<Caller>,
     /// The sender runs at the address of `member`.
     is_there: bool,
-    /// The sender is a peer at its address, or an unlisted replica of this set: this replica may have missed a change of the members.
+    /// True if the sender is a listed peer at its expected address, or an unlisted replica with this set's identity. Unlisted replicas
+    /// count because this replica may have missed a membership change.
     is_of_set: bool,
     statement: Option<&'a Statement>,
 }
@@ -137,17 +138,16 @@ impl Member {
             // must know that such a replica exists.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
             self.refuse(cx, &arrival, &message, refusal, actions);
-            // An anonymous status query is answered, so that a replica of another set sees whom it has reached. A
-            // sender that uses a member's id from another address gets only a plain status, because the answer to a
-            // numbered query would count towards a majority.
+            // Answer anonymous status queries, so that a replica of another set can see whom it has reached. A sender at the wrong address
+            // gets a reply only to a plain `StatusQuery`, because replies to the other queries count towards a majority.
             let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
             if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
                 cx.events.push(Event::Message { from, message });
             }
             return;
         }
-        // Only the set identity can show that an unknown sender in a later configuration belongs to this set. A sender
-        // without an identity has to wait.
+        // An unknown sender that claims a later configuration must show this set's identity. Until it has an identity, only its status
+        // queries are answered.
         if !is_of_set
             && machine.settled().is_some()
             && caller.is_some_and(|caller| caller.settled.is_none())
@@ -213,8 +213,8 @@ impl Member {
         }
     }
 
-    /// Whether a replica that belongs to no set yet may process this message. The replica adopts the sender's set
-    /// before it accepts any record [V7-45].
+    /// Returns whether this replica may process `message` while it has no set identity. The replica adopts the sender's set identity before
+    /// it accepts any log record [V7-45].
     fn may_take_from(
         &mut self,
         cx: &Context,
@@ -245,8 +245,8 @@ impl Member {
         checksums: Vec<(Decree, u64)>,
     ) {
         let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
-        // A refusal that is the first message on a connection is attributed to the member's last known process. So check the incarnation:
-        // the real sender may belong to another set that has taken over the address.
+        // Check that the statement comes from the process in `caller`. If a connection starts with a refusal, `caller` is only the member's
+        // last known process, and another set may have taken over the address since.
         let is_author =
             |caller: &Caller| statement.is_none_or(|stated| stated.incarnation == caller.incarnation);
         let Some(caller) = arrival.caller.filter(is_author).filter(|_| has_sample && arrival.is_of_set)
@@ -256,8 +256,8 @@ impl Member {
         let (history, differences) = (cx.state.history.lock(), &mut self.summaries.differences);
         let mut sample: Vec<(Decree, u64)> = match statement {
             Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-            // Add 1 to each checksum, because a sample that starts with 0 would be taken for a history hash that can be resumed.
-            // Comparisons use only the differences between checksums, so they are unaffected.
+            // Add 1 to each checksum, because a leading 0 marks a sample as history hashes that can be resumed. The offset does not affect
+            // comparisons, which use only the differences between checksums.
             None => history
                 .since_change(checksums)
                 .into_iter()
@@ -279,9 +279,8 @@ impl Member {
         }
     }
 
-    /// Checks that a sender has the same history as this replica, and that its directory is not outdated. The log
-    /// position in `message` is checked too. The sender must have passed the identity check. Remembers `held`, the
-    /// durable position that the sender has reported [V7-46].
+    /// Refuses a sender if its history differs from this replica's, or if its directory or the log position in `message` is stale.
+    /// Otherwise records `held`, the sender's durable log position. The sender must already have passed the identity check [V7-46].
     fn check_past(
         &mut self,
         cx: &Context,
@@ -294,8 +293,8 @@ impl Member {
             return Ok(());
         }
         let identity = &mut self.identity;
-        // Until the sender has identified itself on this connection, its messages are attributed to the member's last
-        // known process, which may have ended.
+        // Use `held` only after the sender has identified itself on this connection. Until then, `arrival.caller` may describe a process
+        // that has exited.
         let is_known = arrival.is_there && identity.machine.has_checked(&arrival.from);
         let (held, generations) = (held.filter(|_| is_known), &mut identity.generations);
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
@@ -334,8 +333,8 @@ impl Member {
         }
         let has_lost_identity = |caller: Caller| caller.settled.is_none() && caller.supplement.is_some();
         match refusal {
-            // Let the engine answer with an invitation, which carries the set's identity. Without that identity, the sender ignores
-            // refusals from members that are not on its list.
+            // Let the engine reply with an invitation, so that the sender learns the set's identity. Until then, the sender ignores
+            // refusals from members that it does not know.
             Refusal::OldDirectory if kind == Kind::JoinRequest => {
                 cx.events.push(Event::Message { from, message: message.clone() })
             }
@@ -344,7 +343,7 @@ impl Member {
             Refusal::OldDirectory if arrival.caller.is_some_and(has_lost_identity) => {
                 self.answer_only(cx, from, message)
             }
-            // Send no answer: a sender of an earlier release would act on the answer although its own directory is outdated.
+            // Do not reply. A sender that runs an earlier release would act on the reply despite its stale directory.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => self.answer_only(cx, from, message),
             _ if member.is_empty() => {}
@@ -391,7 +390,7 @@ impl Member {
         }
     }
 
-    /// Handles a message that is meant for the node, and that the engine never sees.
+    /// Handles a message that the node processes itself instead of passing it to the engine.
     fn take_parcel(
         &mut self,
         cx: &mut Context,
@@ -452,15 +451,15 @@ impl Member {
         if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
             return;
         }
-        // Ignore this refusal from a member in an earlier configuration. That member may just have missed this replica's change of address,
-        // and then needs an invitation from this replica.
+        // Ignore `Elsewhere` (wrong address) if the sender is in an earlier configuration. The sender may have missed this replica's move,
+        // so this replica must keep inviting it.
         if reminder.refusal == Some(Refusal::Elsewhere) && theirs >= cx.core.reached().1 {
             self.refusals.elsewhere_at = Some(now);
         } else if reminder.refusal == Some(Refusal::OtherHistory) && cx.members.contains(member) {
             self.refusals.other_history_at.insert(member, now);
         }
-        // A sender with a different history cannot prove this directory outdated, unless the sender is in a later configuration. The hashes
-        // in the `Reminder` are compared too, because it may be the first message from that process.
+        // If the sender's history differs, ignore its claim that this directory is stale, unless the sender is in a later configuration.
+        // Also check the hashes in the `Reminder`, because it may be the sender's first message.
         let states_other = |stated: Statement| cx.state.history.lock().differs_from(&stated.history);
         let is_apart = theirs <= cx.core.reached().1
             && (self.summaries.differences.of(member).is_some()

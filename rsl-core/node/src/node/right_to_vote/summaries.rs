@@ -16,8 +16,9 @@ use crate::wire::{Named, Summary};
 
 /// A summary is repeated after this time although nothing has changed, because it may have been lost.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// The most checksums and the longest client address that a summary may have. The summaries of this release stay within both.
+/// The maximum number of checksums in a received summary. This release never sends more.
 pub(crate) const MAX_CHECKSUMS: usize = 256;
+/// The maximum length of the client address in a received summary. This release never sends a longer address.
 const MAX_CLIENT_ADDRESS: usize = 4096;
 
 /// The last `Summary` message that was sent to one member.
@@ -25,24 +26,25 @@ const MAX_CLIENT_ADDRESS: usize = 4096;
 struct Sent {
     /// The process that the summary was sent to.
     incarnation: u64,
-    /// The last committed decree, and the decree that the summary named as durable.
+    /// The last committed decree and the last durable decree that the summary reported.
     decrees: (Decree, Decree),
     at: Instant,
-    /// The start of the period in which the recipient has sent no summary to this replica.
+    /// The time since which this replica has been waiting for a summary from the recipient.
     silent_since: Instant,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Summaries {
-    /// A member has answered, perhaps from a new process.
+    /// Triggers an immediate check for summaries to send. It is set, for example, when a peer replies, because the peer may have restarted.
     pub(crate) has_answer: bool,
-    /// A committed decree that the log holds durably.
+    /// The log is committed and durable at least up to this decree.
     pub(crate) held: Decree,
     sent: BTreeMap<MemberId, Sent>,
     /// The members whose last summary has said that they may vote.
     pub(crate) sound: BTreeSet<MemberId>,
     pub(crate) differences: Differences,
-    /// The decrees in which this replica differs from the primary or a secondary of a later configuration.
+    /// Set if this replica's history differs from that of a primary or secondary in a later configuration. Holds the range of decrees that
+    /// contains the difference.
     pub(crate) refuted: Option<Decrees>,
     /// The most serious difference in each subject, including the answers and the state of a `Replicated`.
     pub(crate) findings: Vec<Finding>,

@@ -14,7 +14,7 @@ use crate::types::{Decree, Instant, MemberId};
 /// A member that has had no primary for this long saves its first checkpoint without waiting for an agreed digest.
 const FIRST_AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether the state that this replica has loaded and replayed is the one that the set has agreed on.
+/// Tracks whether an agreed digest has confirmed the state that this replica restored at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Confirmation {
     /// The member is still catching up.
@@ -31,13 +31,14 @@ fn is_newer(cx: &Context, applied: &Applied) -> bool {
 }
 
 impl Service {
-    /// The decree after which this member wants another digest, even in an idle set. A restarted member can check a
-    /// checkpoint only against a later digest. A member that has skipped a digest needs another digest to confirm its state,
-    /// and asks for it after the minimum pause.
+    /// Returns a decree if this member needs a digest to be taken after that decree, even in an idle set.
+    ///
+    /// A checkpoint needs a later digest, so that the member can verify it after a restart. A member that skipped a digest also needs a new
+    /// digest, and requests it after the minimum pause.
     pub(super) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.reproduced()?;
-        // An upgrade waits until a digest confirms this member's state. Under load, the digest taken at startup misses later commands, so
-        // another digest is needed.
+        // A rolling upgrade waits until a digest confirms this member's state. Request a new digest if commands have been applied since the
+        // digest taken at startup.
         let unconfirmed = match self.confirmation {
             Confirmation::Awaits(needed) if self.is_unconfirmed && is_newer(cx, applied) => {
                 Some(needed).filter(|needed| applied.checked_at < applied.changed_at.min(*needed))
@@ -77,8 +78,8 @@ impl Service {
         let is_like_own = |report| {
             digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
         };
-        // If this member has left its digests to others, its state may have been wrong unnoticed for a long time. So it must still be
-        // compared with the voters that run the same build [V7-65].
+        // While a member delegates its digests, its own state goes unchecked. Such a member must still be compared with the voters that run
+        // the same build, even if other members compute their digests differently [V7-65].
         let awaits_check = last_delegated > reproduced && shared.can_be_judged.load(Ordering::Relaxed);
         let gives_none = |member: &MemberId| {
             peers.links.is_earlier_release(*member)
@@ -93,7 +94,8 @@ impl Service {
         self.is_unconfirmed = !is_given && reproduced.is_some() && !cannot_agree && !cx.state.stored.is_on();
     }
 
-    /// Why a rolling upgrade must not continue with the next member.
+    /// Returns a message for the operator while this upgraded member has yet to match an agreed digest. A rolling upgrade must wait for
+    /// that.
     pub(crate) fn awaited_confirmation(&self, cx: &Context) -> Option<String> {
         (self.is_unconfirmed && is_newer(cx, &cx.state.service.applied.lock())).then(|| {
             "its build is newer than the set, and has yet to reproduce an agreed digest of the state \

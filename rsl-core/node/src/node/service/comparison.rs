@@ -19,9 +19,9 @@ type Reports<'a> = BTreeMap<MemberId, &'a ServiceReport>;
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     answers: Differences,
-    /// For each process with other answers: the span of commands that contains the first different answer.
+    /// The range of commands that contains the first differing answer, keyed by the peer's member id and incarnation.
     spans: BTreeMap<(MemberId, u64), Span>,
-    /// For each member with another state: the decrees in which the difference began, and when it was found.
+    /// The members whose state differs. Each value holds the range of decrees in which the states diverged, and the time of detection.
     states: BTreeMap<MemberId, (Decrees, Instant)>,
 }
 
@@ -62,7 +62,7 @@ impl Comparison {
                 self.spans.get(&key).copied(),
                 applied.command_checksums.narrow(&report.command_checksums),
             ];
-            // The first difference is in the span that ends first.
+            // Each of these spans contains a difference. Pick the span that ends first, to find the earliest difference.
             let span =
                 known.into_iter().flatten().min_by_key(|(from, to)| (*to, std::cmp::Reverse(*from)))?;
             Some((key, span)).filter(|_| !report.answers.is_empty())
@@ -70,7 +70,7 @@ impl Comparison {
         self.spans = reports.iter().filter_map(span).collect();
     }
 
-    /// The first command of a difference in the answers, if that is known.
+    /// Returns the position of the first command that the members answered differently, if it is known.
     fn first_of(&self, difference: Difference, applied: &Applied) -> Option<CommandPosition> {
         let span = match difference {
             Difference::Theirs(member, _) | Difference::Undecided(member, _) => self.span_of(member),
@@ -81,8 +81,8 @@ impl Comparison {
         applied.command_checksums.only(span?)
     }
 
-    /// Compares the newest digest that this replica shares with each other member, and returns the most serious difference. Returns nothing
-    /// if a majority disagrees with this replica, because the log will soon record the majority's digest.
+    /// Compares digests with each peer, at the newest decree for which both have a digest. Returns the most serious difference. Returns
+    /// `None` if a majority disagrees with this replica, because the log will soon record the majority's digest.
     fn compare_states(
         &mut self,
         now: Instant,

@@ -22,11 +22,12 @@ pub(super) struct Delegation {
     rest: Rest,
     /// The decree of the last delegated digest, and when the loop noticed it.
     last: Option<(Decree, Instant)>,
-    /// Since when a delegated digest has waited to be recorded in the log, and the decree of the newest recorded digest at that time.
+    /// Set while a delegated digest is not in the log yet. Holds the start of the wait, and the decree of the log's newest digest at that
+    /// time.
     unrecorded: Option<(Instant, Decree)>,
     /// An operator is waiting for this member to take a digest itself, at some point after this decree.
     ordered_after: Option<Decree>,
-    /// The decree of a delegated digest, if this member has to make up for it by taking a later digest itself.
+    /// Set if this member delegated the digest at this decree, and must now compute a later digest itself.
     owed: Option<Decree>,
     /// The value of the last `Event::ExcusesLag` for the engine.
     excuses_lag: bool,
@@ -37,8 +38,8 @@ impl Delegation {
         self.owed
     }
 
-    /// Whether the other voters have finished the delegated digest, and the time since then is at least the digest's
-    /// duration multiplied by `times`.
+    /// Returns whether the pause after a delegated digest is over. The pause starts when the other voters finish, and lasts for the
+    /// digest's duration multiplied by `times`.
     pub(super) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
         applied.delegated.is_none() || (applied.unrecorded().is_none() && self.rest.has_lasted(times))
     }
@@ -50,7 +51,7 @@ impl Delegation {
     }
 }
 
-/// The largest number of voters that can still agree on the digest of this decree.
+/// Returns how many voters can at best agree on the digest at `decree`. Voters that have not reported that digest are assumed to agree.
 fn largest_agreement(voters: &[&ServiceReport], decree: Option<Decree>) -> usize {
     let digest_of = |report: &&ServiceReport| {
         report.digests.iter().find(|(at, _)| Some(*at) == decree).map(|(_, digest)| *digest)
@@ -74,7 +75,7 @@ impl Service {
         cx.members.voters().filter_map(|node| self.report_of(node.id)).filter(is_able).collect()
     }
 
-    /// Whether something waits for this member's own digest, or this member's state may be wrong.
+    /// Returns whether this member must compute digests itself, because an operation is waiting for its digest or its state may be wrong.
     fn needs_own_digest(&self, cx: &Context, applied: &Applied) -> bool {
         let agreement = &applied.agreement;
         let is_upgrading = agreement.kind.is_none_or(|kind| kind.version != applied.rules.version);
@@ -86,7 +87,7 @@ impl Service {
             || agreement.verdict().is_some()
             || self.comparison.has_differences();
         let holds_checkpoint = applied.to_cover.is_some_and(|decree| decree >= agreement.reproduced);
-        // A store gives its live state to newcomers and backups, so it must not stay unchecked.
+        // A member with a state on disk never delegates. New members and backups copy its live state, so that state must be checked.
         cx.state.stored.is_on()
             || is_upgrading
             || has_choice
@@ -95,8 +96,8 @@ impl Service {
             || self.delegation.ordered_after.is_some()
     }
 
-    /// Decides whether this member, as primary, leaves the next digest to the secondaries. Also decides whether it must take a digest
-    /// itself to make up for the last delegated one.
+    /// Decides whether this primary delegates the next digest to the secondaries, and whether it must follow the last delegated digest with
+    /// a digest of its own.
     pub(super) fn watch_delegation(&mut self, cx: &mut Context, now: Instant) {
         let shared = &cx.state.service;
         let applied = shared.applied.lock();
@@ -108,7 +109,7 @@ impl Service {
         let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
         let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
         let newest = delegates.iter().filter_map(|report| newest_of(report)).max();
-        // The quickest member sets the pace, so that a single stall of another member does not suspend all digests for a long time.
+        // Base the pause between digests on the fastest member. Otherwise one stalled member could suspend all digests for a long time.
         let finished = delegates.iter().filter(|report| newest_of(report) == newest);
         let quickest = finished.filter_map(|report| report.digest_took).min().unwrap_or_default();
         let recorded = applied.agreement.newest();
@@ -122,8 +123,8 @@ impl Service {
         }
         let waiting = delegation.unrecorded.filter(|(_, record)| *record == recorded);
         delegation.unrecorded = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
-        // The wait for the digest is limited, because a secondary may be hung instead of just saving. The limit is shorter if another
-        // secondary has finished its digest, and is waiting to publish a checkpoint.
+        // A delegated digest times out, because a secondary may hang. The timeout is shorter if another secondary has finished its digest
+        // and is waiting to publish a checkpoint.
         let waited = delegation.unrecorded.map_or(Duration::ZERO, |(since, _)| now.since(since));
         let is_late = waited >= took * ROUTINE_PAUSE
             || (is_awaited && newest >= unrecorded && delegation.rest.has_lasted(MIN_DIGEST_PAUSE));

@@ -28,19 +28,21 @@ pub(super) struct Leading {
     version_at: Instant,
     /// The decree of the agreed digest that all members must match before the set's version is raised.
     to_reproduce: Option<Decree>,
-    /// The record that the log still lacks. `submitted` has the last submitted record, and the earliest time to submit it again.
+    /// The next `Digest` or `Readable` record to submit to the log.
     unrecorded: Option<Kind>,
+    /// The last submitted record, and the earliest time to retry it.
     submitted: (Option<Kind>, Instant),
     /// The members need another digest, and enough time has passed since the last digest.
     is_check_due: bool,
-    /// The decree of the previous digest request, set while a new request is pending. The next digest cannot be scheduled until the
-    /// duration of the pending digest is known.
+    /// `Some` while a digest request is pending. Holds the decree of the previous request. No routine digest is scheduled meanwhile,
+    /// because the pause depends on how long the pending digest takes.
     checks_after: Option<Decree>,
     /// Some member has restarted and loaded its state since the members last took a digest.
     has_new_process: bool,
     check_at: Instant,
-    /// The decree after which some member needs a digest, and the last such decree for which the primary has requested one.
+    /// Some member needs a digest to be taken after this decree.
     awaited_after: Option<Decree>,
+    /// The highest value of `awaited_after` for which the primary has already requested a digest.
     demanded_after: Option<Decree>,
 }
 
@@ -78,7 +80,7 @@ impl Service {
         // A silent member may have any version.
         let are_all_known =
             others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
-        // The oldest releases stop when they execute a request that has no command.
+        // The library's own requests carry no command, and would stop a member that runs one of the oldest releases.
         let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let applied = shared.applied.lock();
         let unrecorded = (are_all_able && cx.state.request_queue.is_open())
@@ -89,7 +91,7 @@ impl Service {
             .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
         let reproduced = reports().filter_map(|report| report.reproduced).chain(applied.reproduced()).min();
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
-        // No further digest helps a member whose state has contradicted the log, so the primary asks for none on its behalf.
+        // Do not request digests for a member whose state has already failed to match the log, because another digest cannot help it.
         let has_verdict = applied.agreement.verdict().is_some()
             || reports().any(|report| {
                 report.reproduced.is_some() && report.state.as_ref().is_some_and(|state| !state.is_sound)

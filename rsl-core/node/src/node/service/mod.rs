@@ -86,7 +86,7 @@ pub enum Order {
 pub struct ServiceStatus {
     /// The version of the application here.
     pub own_version: u32,
-    /// The version of the set, as far as this replica has executed.
+    /// The version of the set in this replica's applied state.
     pub set_version: u32,
     /// Some members are known to have given different answers.
     pub answers_differ: bool,
@@ -110,17 +110,17 @@ struct Sent {
     /// The process that the report was sent to.
     incarnation: u64,
     at: Instant,
-    /// The last executed decree, and the wall clock.
+    /// The last executed decree when the report was sent.
     decree: Decree,
     clock: Offset,
-    /// The report contained the clock of a majority.
+    /// True if this member had received clock readings from a majority when it sent the report.
     has_majority: bool,
     has_failed_proof: bool,
-    /// Two values that a checkpoint may wait for: the decree of the newest digest, and the decree after which this
-    /// member wants another digest.
+    /// The decree of the newest digest, and the result of `wanted_digest`. A change is reported at once, because a checkpoint may be
+    /// waiting for it.
     digests: (Option<Decree>, Option<Decree>),
-    /// Two values that an operator waits for: whether the state was reported as sound, and the last decree at which it matched a digest.
-    /// The decree is set only while the operator has chosen this state.
+    /// Whether the state was sound and, if an operator has chosen this state, the last decree at which it matched a digest. A change is
+    /// reported at once, because the operator is waiting for it.
     verdict: (bool, Option<Decree>),
 }
 
@@ -133,7 +133,7 @@ pub(super) struct Service {
     /// The connected members whose report is recent and comes from their present process.
     present: BTreeSet<MemberId>,
     connected: BTreeSet<MemberId>,
-    /// A report has come, another process answers, or the members have changed.
+    /// True if the reports must be evaluated again, for example after a new report, a peer's restart or a membership change.
     has_news: bool,
     /// The wall clock when the reports were last evaluated.
     clock: Offset,
@@ -179,7 +179,7 @@ impl Service {
         }
     }
 
-    /// The report of a member that is present.
+    /// Returns the last report of `member`, or `None` if the member is disconnected or the report is stale.
     fn report_of(&self, member: MemberId) -> Option<&ServiceReport> {
         self.heard.get(&member).filter(|_| self.present.contains(&member)).map(|heard| &heard.report)
     }

@@ -51,7 +51,7 @@ impl<'a> Voter<'a> {
 struct Voters<'a> {
     sound: Vec<Voter<'a>>,
     majority: usize,
-    /// Some connected voter has not reported yet, and may run a build of this version.
+    /// `Some` while a connected voter has not reported yet. Holds the set's version, because that voter's build may be that old.
     unknown: Option<u32>,
 }
 
@@ -64,7 +64,7 @@ impl Voters<'_> {
         decrees.into_iter().rev().find_map(|decree| match chosen[..] {
             [] => self.agreed(decree).or_else(|| self.objection(decree)),
             [only] => only.record(decree, Basis::Operator),
-            // Operators have chosen different members, so nothing is recorded until only one choice remains.
+            // Operators have marked the states of several members as correct. Record nothing until only one choice remains.
             _ => None,
         })
     }
@@ -88,8 +88,8 @@ impl Voters<'_> {
         })
     }
 
-    /// The digest of the oldest build for which all disagreeing voters run newer builds. `None` while a voter's digest is missing, because
-    /// that digest might still complete a majority.
+    /// Looks for a voter that disagrees with a digest computed only by newer builds. Returns the digest of the oldest such voter. Returns
+    /// `None` until all digests have arrived, because a missing digest might still complete a majority.
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
         let records: Option<Vec<DigestRecord>> =
             self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
@@ -111,8 +111,8 @@ impl Service {
         let majority = ids().count() / 2 + 1;
         let reports = || ids().filter_map(|member| self.report_of(member));
         if applied.agreement.kind.is_none() {
-            // A restarted member may replay a command with a build that has removed one of the command's fields. So commands are declared
-            // readable once a majority has restarted after them. Until then, a member that meets an unknown field counts as outdated.
+            // A new build may remove a field that old commands in the log still contain. So once a majority has restarted after a command,
+            // the command is no longer checked for unknown fields. Until then, an unknown field means that the member's build is outdated.
             let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
             let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
             starts.sort_unstable();

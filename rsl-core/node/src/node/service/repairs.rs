@@ -25,13 +25,14 @@ pub(super) struct Repairing {
     written: Repairs,
     /// The decree of the checkpoint from which the replica has started.
     checkpoint: Decree,
-    /// Whether the engine was told to vote without a state, and whether it is primary without a state.
+    /// True once the engine has been told to vote although the application has no state.
     counts: bool,
+    /// True while this replica is primary although the application has no state.
     leads: bool,
     has_proposed: bool,
-    /// Execution has been told to stay behind the log entries that are being fetched, because a later entry may order a skip.
+    /// True while execution holds back newly fetched entries, because a later entry may order one of their commands to be skipped.
     reads_ahead: bool,
-    /// The decree of the last skipped command after which this replica has asked for a checkpoint.
+    /// The primary requests a checkpoint after each skipped command. This is the decree of the last skipped command that it has handled.
     asked_after: Decree,
     /// An operator has given a new order, so the replica has to restart.
     has_order: bool,
@@ -72,8 +73,8 @@ impl Service {
         peers: Peers<'_>,
         source: MemberId,
     ) -> Result<(), String> {
-        // A replica that restarts after it was stopped for differing from the others enters no configuration. So it knows
-        // only the members in its state.
+        // Also check the members in the executed state. `cx.members` is empty if the replica has restarted after diverging, because it then
+        // enters no configuration.
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
@@ -97,8 +98,8 @@ impl Service {
         self.repairing.has_order = true;
     }
 
-    /// Cancels the order to copy another member's state, and restarts with this member's own state, which an operator has now chosen. The
-    /// other member may be gone for good.
+    /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this member's own state. The
+    /// repair's source may never come back.
     pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
         let order =
             cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
@@ -110,7 +111,7 @@ impl Service {
         }
     }
 
-    /// The command that this replica is waiting to skip, and the members that have not yet reported that they are waiting to skip it too.
+    /// If a `Skip` repair is pending, returns the command's position and the members that have not yet agreed to skip the command.
     pub(super) fn awaited_skip(&self, cx: &Context) -> Option<(CommandPosition, Vec<MemberId>)> {
         let pending =
             cx.state.service.repairs.lock().pending.clone().filter(|_| cx.state.progress.lacks_state());
@@ -118,7 +119,8 @@ impl Service {
         let own = cx.settings.engine.member;
         let waits =
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
-        // The members in `without` are ignored only if a majority is waiting to skip the command. Otherwise a majority may have applied it.
+        // Proceed without the members in `without` only if a majority is waiting to skip the command. Otherwise a majority may already have
+        // applied the command.
         let is_majority = cx.members.has_majority(|member| member == own || waits(member));
         let is_gone = |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
         let members = cx.members.nodes.iter().map(|node| node.id);
@@ -128,7 +130,7 @@ impl Service {
         ))
     }
 
-    /// What a repair waits for while the application has no state.
+    /// If the application has no state, returns a message that tells the operator what the repair is waiting for.
     pub(crate) fn awaited_repair(&self, cx: &Context) -> Option<String> {
         if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) {
             return Some(
@@ -163,7 +165,8 @@ impl Service {
     /// from the same loop iteration.
     pub(crate) fn read_ahead(&mut self, cx: &mut Context, vote: &Vote) {
         if cx.state.service.read_ahead(vote) {
-            // The order to skip reaches the repairs file before the log shows it as committed, so no replay executes the command.
+            // Persist the skip in the repairs file before the log shows it as committed. Otherwise a replay could execute the skipped
+            // command.
             self.store_repairs(cx);
             (self.has_news, cx.wants_links) = (true, true);
         }
@@ -193,7 +196,7 @@ impl Service {
             }
             Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads),
             Apply::PrimaryRecovered => self.repairing.leads,
-            // The request for the skip has bypassed the request queue, so its token must not be released there.
+            // Drop the tokens. The `Skip` request bypassed the request queue, so executing it must not free space in that queue.
             Apply::Execute { vote, tokens, .. }
                 if self.repairing.leads
                     && vote.request_slices().any(|request| Kind::skip_in(request).is_some()) =>
@@ -250,13 +253,14 @@ impl Service {
         self.follow_choice(cx);
         let (state, repairing) = (&cx.state, &mut self.repairing);
         let lacks_state = state.progress.lacks_state();
-        // This replica votes although it has no state. Its vote may be needed to commit the skip, or to let the member that it copies from
-        // find out what is committed.
+        // Keep voting during a repair, even without a state. The set may need this vote to commit a `Skip` request, and the source of a
+        // copy may need it to learn what is committed.
         let waits = lacks_state && state.service.repairs.lock().pending.is_some();
         if waits && !mem::replace(&mut repairing.counts, true) {
             cx.events.insert(0, Event::CountsWithoutState);
         }
-        // Restart if a state has arrived while this replica is primary, because the application was never notified of that promotion.
+        // Restart if this replica became primary without a state and has since received a state. The application was never told that it is
+        // primary.
         restarts |= repairing.leads && !lacks_state;
         let mut repairs = state.service.repairs.lock();
         // Asks for a checkpoint after the skip, so that a member that joins from that checkpoint never executes the command.
@@ -277,7 +281,7 @@ impl Service {
                 (repairs.pending, restarts) = (None, true);
             }
             Some(_) if !lacks_state && !restarts => {
-                // A copied state in memory needs its own checkpoint, or it would be lost at the next restart.
+                // For a state in memory, the repair is complete only after a checkpoint. Otherwise a restart would lose the copied state.
                 let needed = state.stored.skips_through().max(repairing.checkpoint.next());
                 if state.stored.is_on() || cx.files.current_checkpoint().is_some_and(|saved| saved >= needed)
                 {

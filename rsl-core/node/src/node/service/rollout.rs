@@ -9,14 +9,14 @@ use crate::node::context::Context;
 use crate::types::MemberId;
 use crate::wire::{LogRange, ServiceReport};
 
-/// The values that were last reported to the engine.
+/// Caches the last `Event::Offers` and `Event::SavesItself`, so that only changes are sent to the engine.
 #[derive(Debug, Default)]
 pub(super) struct Rollout {
     offered: Option<LogRange>,
     saves_itself: bool,
 }
 
-/// Whether the sender offers the checkpoints that it saves.
+/// Returns whether other members may copy new checkpoints from the sender of `report`.
 pub(super) fn offers_checkpoints(report: &ServiceReport) -> bool {
     report.state.as_ref().is_none_or(|state| state.is_sound && report.version <= state.set_version)
 }
@@ -29,8 +29,8 @@ impl Service {
         if mem::replace(&mut self.rollout.offered, offered) != offered {
             cx.events.insert(0, Event::Offers(offered));
         }
-        // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A newer build that has no older
-        // checkpoint offers its own, which this build cannot load.
+        // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A newer peer may offer a checkpoint
+        // that this build cannot load.
         let reports = || self.connected.iter().map(|member| self.report_of(*member));
         let has_source =
             self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
@@ -41,8 +41,8 @@ impl Service {
         }
     }
 
-    /// Whether this build can load the state of `member`, as far as is known. If this build is too old for the set's version, the replica
-    /// attempts the load anyway, and then stops.
+    /// Returns false if `member` is known to run a build that is newer than both this build and the set's version. If this build is older
+    /// than the set's version, the load is still attempted, and stops the replica.
     pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
         self.report_of(member).is_none_or(|report| {
@@ -50,7 +50,7 @@ impl Service {
         })
     }
 
-    /// Whether only newer builds could give this member a state.
+    /// Returns true if every peer with a sound state runs a newer build, whose state this member cannot load.
     pub(super) fn has_only_newer_sources(&self, cx: &Context) -> bool {
         let is_sound = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_sound);
         let mut sources = self.present.iter().filter(is_sound).peekable();

@@ -14,12 +14,13 @@ const MAX_SKEW: Duration = Duration::from_secs(2);
 /// A skew is reported only after it has lasted this long, because one delayed report looks like a skew too.
 const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 
-/// What the member remembers of the clocks.
+/// The state for detecting clock skew.
 #[derive(Debug, Default)]
 pub(super) struct Skew {
     latest: LatestClock,
-    /// Since when the local clock has been wrong, and since when the time of the set has been wrong.
+    /// The time at which the local clock started to differ from the majority's clock.
     of_clock: Option<Instant>,
+    /// The time at which the time of the set started to be wrong.
     of_set: Option<Instant>,
 }
 
@@ -59,8 +60,8 @@ impl Service {
         }
     }
 
-    /// By how many seconds this machine's clock is ahead of the majority's, and how far the time of the set is ahead. `None` if the
-    /// application keeps no time, or too few clocks are known.
+    /// Returns how far two clocks are ahead of the majority's clock: first the local clock (in seconds), then the time of the set. Returns
+    /// `None` if the application keeps no time, or too few clocks are known.
     pub(super) fn skew(&self, cx: &Context, now: Instant) -> Option<(f64, Duration)> {
         let (shared, own) = (&cx.state.service, self.clock.shows(now));
         let clock = *shared.clock.lock();

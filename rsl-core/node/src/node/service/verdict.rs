@@ -105,15 +105,16 @@ impl Service {
         }
     }
 
-    /// Whether a state in memory has yet to be saved after this decree.
+    /// Returns whether a state in memory still needs a checkpoint at `decree` or later.
     pub(super) fn lacks_checkpoint(&self, cx: &Context, decree: Decree) -> bool {
         let is_saved = decree <= cx.files.current_checkpoint().unwrap_or_default();
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
     }
 
-    /// The member whose state an operator has currently chosen as correct, if that member has the digest of this decree
-    /// and this build can load its state. An old choice in the log is not enough to replace a state, because a new
-    /// build may contradict that digest for another reason.
+    /// Returns the member to copy the state from. An operator must currently have chosen that member's state, the state must have matched a
+    /// digest at `decree` or later, and this build must be able to load it.
+    ///
+    /// An old choice in the log is not enough, because a new build may fail to match that digest for an unrelated reason.
     fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
             self.report_of(*member).is_some_and(|report| {

@@ -16,7 +16,7 @@ pub(crate) struct Lists {
     pub(crate) present: MemberSet,
     /// The target of the unfinished change, or the present members if no such change is recorded.
     pub(crate) wanted: MemberSet,
-    /// The present members without those that the unfinished change has added.
+    /// The current members, excluding any that the pending change has added.
     pub(crate) before: MemberSet,
     pub(crate) has_wish: bool,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Lists {
 /// Why an edit is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Misfit {
-    /// The edit's result already holds. On a first attempt that probably means a mistyped id. On a retry it means success.
+    /// The edit would change nothing. On a first attempt, the id was probably mistyped. On a retry, the earlier attempt has succeeded.
     Already(String),
     Wrong(String),
 }
@@ -54,7 +54,7 @@ impl Lists {
         Lists { number: 0, present, wanted, before, has_wish: false }
     }
 
-    /// Whether the set has or wants this member at this address, so that nobody has to ask who answers there.
+    /// Returns whether `node` has the same address in the current or the target member list. If so, the address needs no status query.
     pub(crate) fn knows(&self, node: &Node) -> bool {
         [&self.wanted, &self.present]
             .iter()

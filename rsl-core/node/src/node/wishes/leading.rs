@@ -1,5 +1,5 @@
-//! The primary's part in a stepwise change of the members. The primary confirms its configuration to the members at which a caller waits,
-//! commits the lists that they offer, and takes the steps [V7-56].
+//! The primary's side of a stepwise membership change. The primary tells the requesting member whether its configuration is current,
+//! commits that member's proposed list, and carries out the steps [V7-56].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +26,12 @@ type Rounds = Vec<(MemberId, u64)>;
 pub(super) struct Leading {
     /// The term of this primary's last proposed change, and whether an operator asked for that change.
     proposed: Option<(Term, bool)>,
-    /// A pending confirmation: the term, a moment in it, and the `MemberNote` rounds received until then. The primary confirms those rounds
-    /// once a majority has shown that it still followed this primary after that moment.
+    /// A leadership check in progress: the term, the start of the check, and the `MemberNote` sequence numbers received before the start.
+    /// The primary confirms those notes once a majority has followed it after the start.
     confirming: Option<(Term, Moment, Rounds)>,
     confirmed: Rounds,
-    /// When the next step became due. Only messages after this moment show that a member is alive, because it may have died just before.
+    /// The moment at which the next step became due. A member counts as alive only if it has replied since then, because it may have
+    /// crashed just before.
     due_since: Option<Moment>,
     /// The term in which this primary has begun a handover, and when.
     handed_over: Option<(Term, Instant)>,
@@ -189,8 +190,8 @@ impl Leading {
                 }
                 return Obstacle::Changing;
             }
-            // While the step has to wait, commit the wanted list with a change that keeps the present members. Skip that if the obstacle is
-            // about to make the request fail.
+            // The step is blocked. Commit the target list anyway, in a change that keeps the current members, unless the obstacle is about
+            // to fail the request.
             Step::Wait(obstacle) => match (&obstacle, offer) {
                 (Obstacle::Checkpoint | Obstacle::CatchUp(_), Some(_)) => {
                     (lists.present.nodes.clone(), obstacle)
@@ -215,8 +216,8 @@ impl Leading {
                 .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
                 .is_ok()
             {
-                // Remember the submission, because the change may still be queued at the next poll. A second submission would erase the
-                // list of wanted members in the next configuration.
+                // Record the proposal now, so that the next poll does not submit it again while it is still queued. A duplicate would erase
+                // the target member list in the next configuration.
                 self.proposed = Some((term, true));
             }
         }

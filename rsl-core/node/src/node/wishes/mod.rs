@@ -49,9 +49,10 @@ const ALERT_DELAY: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 pub(super) struct Wishes {
-    /// The member lists of the voting configuration, and when this replica entered that configuration. A member that is saving a checkpoint
-    /// executes the change much later.
+    /// The member lists of the engine's current configuration. The executed configuration may lag far behind while a checkpoint is being
+    /// saved.
     lists: Lists,
+    /// The time at which the engine entered its current configuration.
     entered_at: Instant,
     open: Vec<Open>,
     notes: Notes,
@@ -62,10 +63,10 @@ pub(super) struct Wishes {
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
     needs_checkpoint: bool,
     copies_at: Instant,
-    /// The decree of the membership change that left the set with no unfinished change and no non-voting member.
+    /// The decree at which the member list became readable by the legacy library again: no pending change, and no non-voting member.
     /// Cleared when a checkpoint is requested.
     plain_from: Option<Decree>,
-    /// The decree of the last such change. All secondaries save a checkpoint after it.
+    /// The last value of `plain_from`, kept after that field is cleared. All secondaries save a checkpoint after this decree.
     last_plain_from: Option<Decree>,
 }
 
@@ -235,16 +236,16 @@ impl Wishes {
     ) {
         let Wishes { lists, notes, open, leading, plain_from, last_plain_from, .. } = self;
         let (own, status) = (cx.settings.engine.member, &cx.core.status());
-        // Start from this member's previous `MemberNote`, so that local callers see the primary's last report even if
-        // this member is the primary.
+        // Start from this member's previous `MemberNote`. If this member is the primary, that note holds the progress report that local
+        // callers read.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
         notes.round += 1;
         let mut echo = note.echo.take().unwrap_or_default();
         (echo.round, echo.promised, echo.heard) = (notes.round, status.promised.member, notes.heard(now));
         echo.has_state = cx.state.progress.has_usable_state();
         note.configuration = lists.number;
-        // Members that do not take turns all save at once after a change, and none of them could lead then. Later saves do not count,
-        // because a member with a large state may save without a pause for as long as the load lasts.
+        // Without `saves_in_turn`, all members save a checkpoint at once after a change, and none can become primary meanwhile. So report
+        // "not ready" during that save. Ignore later saves, because a member with a large state may save continuously under load.
         let is_saving = !cx.settings.engine.saves_in_turn
             && (status.saving || plain_from.is_some())
             && cx.files.current_checkpoint() < *last_plain_from;

@@ -13,8 +13,8 @@ use crate::wire::{Echo, MemberNote};
 /// How long a received `MemberNote` stays valid.
 const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
 
-/// A point in time at this member, given as a `MemberNote` round, a clock reading and a decree. Any of the three can show that another
-/// member was alive after that point.
+/// A point in time, expressed in three ways: as a `MemberNote` sequence number, a clock reading and a decree. It is used to check that a
+/// peer was still alive afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     round: u64,
@@ -64,13 +64,14 @@ impl Notes {
             .collect()
     }
 
-    /// Whether `rounds` acknowledges this member's `MemberNote` with the number `round`, or a later note.
+    /// Returns whether `rounds` acknowledges a `MemberNote` from this member with a sequence number of at least `round`.
     fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
         rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
     }
 
-    /// Whether a primary has confirmed that no configuration after `number` is committed. The confirmation must not be older than `round`
-    /// and `since`. Release 1.1.0 sends no confirmations, so its `MemberNote` counts on arrival.
+    /// Returns whether a primary has confirmed that `number` is the latest committed configuration. The confirmation must answer this
+    /// member's note `round` or a later note. Release 1.1.0 sends no confirmations, so any note from such a primary counts if it arrived
+    /// after `since`.
     pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
         self.last.iter().any(|(member, (at, note))| {
             note.configuration <= number

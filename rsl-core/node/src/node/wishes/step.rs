@@ -4,7 +4,7 @@ use super::judge::{Lists, is_same_entry, is_same_place, votes};
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 
-/// What the primary knows.
+/// The information from which the primary chooses the next step of a membership change.
 pub(super) struct Facts<'a> {
     pub(super) primary: MemberId,
     pub(super) has_checkpoint: bool,
@@ -12,17 +12,17 @@ pub(super) struct Facts<'a> {
     pub(super) may_hand_over: bool,
     /// The caller has given a complete list of members, instead of an edit of one member.
     pub(super) is_list: bool,
-    /// The member has the state, and is the primary or has acknowledged a vote lately.
+    /// Returns whether a member has a usable state, and either is the primary or has recently acknowledged an entry.
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
     /// Whether the first member receives the second member's messages. True unless the opposite is known.
     pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
     /// The member may vote, and has applied nearly everything.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// Whether the given member has reported that it is not ready, in a set whose members may all save checkpoints at once.
+    /// Returns whether a member has reported that it is not ready. Always false if the members take turns to save checkpoints.
     pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
     /// The member is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
-    /// The member would continue the unfinished change if it became primary.
+    /// Returns whether a member would continue the pending change if it became primary.
     pub(super) takes_wishes: &'a dyn Fn(MemberId) -> bool,
 }
 
@@ -41,7 +41,7 @@ fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
 /// demotions and removals.
 pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     let Lists { present, before, .. } = lists;
-    // An acknowledgement from the old address says nothing about the new one.
+    // A secondary that moves does not count as working, because its acknowledgements came from its old address.
     let works = |set: &MemberSet, member| {
         let stays =
             present.get(member).zip(set.get(member)).is_some_and(|(old, new)| is_same_place(old, new));
@@ -88,8 +88,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     if !joiners.is_empty() {
         return if facts.has_checkpoint { change(next) } else { Step::Wait(Obstacle::Checkpoint) };
     }
-    // If some member's release lacks non-voting members, nothing records which voters have just joined. So a request that gives the whole
-    // list waits for all voters.
+    // If some member's release lacks non-voting members, new members vote at once and look like old voters. A request that replaces the
+    // whole list then waits for all voters to catch up.
     let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.is_early)(node.id));
     let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
     let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
@@ -125,8 +125,8 @@ pub(super) fn needs_known_releases(
     !lists.has_wish && non_voting(next) > allowed && non_voting(&lists.present.nodes) == 0
 }
 
-/// The reason why the voters of `next` could not elect a primary, if any. At least one voter must be connected to a
-/// majority of working voters.
+/// Returns why the voters of `next` could not elect a primary, or `None` if they could. An election needs a working voter that is connected
+/// to a working majority.
 fn obstacle(
     present: &MemberSet,
     next: &MemberSet,

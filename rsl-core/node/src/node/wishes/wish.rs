@@ -18,7 +18,7 @@ const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The progress of a requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WishState {
-    /// Only this member knows the request, and would forget it at a restart.
+    /// The request is not committed yet, so it is lost if this member restarts.
     Offered(Obstacle),
     /// The request is committed, so any later primary continues the change.
     Recorded(Obstacle),
@@ -41,7 +41,7 @@ pub struct Wish {
     pub cookie: Option<CookieMaker>,
     /// The caller is retrying after an attempt without a result. So it is not an error if the member is already added or removed.
     pub is_repeated: bool,
-    /// The change is made even if no majority of the new voters works.
+    /// If true, the change proceeds even if no majority of the new voters is available.
     pub is_forced: bool,
     /// The members that have passed the [review](crate::Change::review_newcomers) at their new addresses, with their features.
     pub newcomers: Vec<(MemberId, u64)>,
@@ -64,7 +64,8 @@ pub(super) struct View<'a> {
     /// What the primary is waiting for, and the member whose requested change it is working on.
     pub(super) obstacle: Obstacle,
     pub(super) asker: Option<MemberId>,
-    /// Whether the primary has confirmed, since the given `MemberNote` round and time, that this member knows the newest configuration.
+    /// Returns whether the primary has confirmed that this member's configuration is current. The arguments are a `MemberNote` sequence
+    /// number and a time; older confirmations do not count.
     pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// This replica is the primary or follows one.
@@ -78,7 +79,7 @@ pub(super) struct Open {
     /// The round number of the first `MemberNote` after the call, and the time of the call. `None` once the primary has confirmed that this
     /// member knows the newest configuration.
     unconfirmed: Option<(u64, Instant)>,
-    /// What this member has offered last: the edit itself or, for `Edit::Set` and `Edit::Cancel`, the resulting list.
+    /// The edit that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel` are stored as the resulting member list.
     goal: Option<Edit>,
     is_recorded: bool,
     /// When the primary began to report the blocking obstacle. The request is refused if the obstacle lasts too long.
@@ -90,7 +91,8 @@ impl Open {
         Open { wish, unconfirmed: Some((round, now)), goal: None, is_recorded: false, blocked_since: None }
     }
 
-    /// Returns the progress of the request. Sets `offer` if the members have to change and no earlier request has set it.
+    /// Advances the request and returns its state. If the members must change and `offer` is still empty, stores the proposal for the
+    /// primary in `offer`.
     pub(super) fn follow(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
         let View { status, lists, .. } = *view;
         self.unconfirmed.take_if(|(round, since)| (view.is_confirmed)(*round, *since));
@@ -143,8 +145,8 @@ impl Open {
         state
     }
 
-    /// Waits for the primary, or gives up if the primary reports an obstacle for too long. `is_considered` means that
-    /// the obstacle concerns this request.
+    /// Keeps the request pending, or refuses it once an obstacle has blocked it for `OBSTACLE_TIMEOUT`. `is_considered` is true if the
+    /// primary is working on this request.
     fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
         let is_blocked = match obstacle {
             Obstacle::EarlierPrimary(_) => true,
@@ -163,7 +165,7 @@ impl Open {
     }
 }
 
-/// The progress of a request whose `goal` is already part of the wanted members.
+/// Returns the state of a request after its `goal` has been committed as part of the target member list.
 fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let View { status, lists, own, .. } = *view;
     // `Edit::Set` may keep a member that is down, so that edit waits only for the local member to become ready.
@@ -176,8 +178,8 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
         // This member has to execute the change first, because the caller may next ask it for the list of members.
         WishState::Recorded(Obstacle::Changing)
     } else if status.role == Role::Inactive {
-        // Wait until the new configuration has begun. The caller may stop this member next, and until then it may be the only member that
-        // knows of the last change.
+        // This member was removed, so the caller may stop it next. Report success only once the new configuration is running, because until
+        // then no other member may know of the change.
         let has_begun = status.defunct >= lists.number.saturating_sub(1);
         if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {

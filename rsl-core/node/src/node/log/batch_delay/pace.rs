@@ -29,7 +29,7 @@ pub(super) struct Pace {
 impl Pace {
     /// Records how long the log took to write a batch.
     pub(super) fn written(&mut self, took: Duration) {
-        // Every disk stalls now and then. One stall must not make requests wait for a whole vote.
+        // Cap each sample at twice the average. Otherwise one disk stall would make requests wait for the previous entry to commit.
         self.write =
             if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
     }
