@@ -55,7 +55,7 @@ impl Directory {
             self.disk.sync_dir(self.path())
         };
         match keep() {
-            // A write that a full disk has torn was never acknowledged, and must not keep the replica from starting.
+            // If the disk is full, skip the copy of a torn write. That write was never acknowledged, and must not block startup.
             Err(error)
                 if error.kind() == io::ErrorKind::StorageFull
                     && !has_records

@@ -68,7 +68,8 @@ pub enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// The `HARD` clause of the specification that rejects the file, if the legacy library would use the file or crash.
+    /// Returns the id of the `HARD` clause in the specification that requires this error. Only files that the legacy library would accept,
+    /// or crash on, have such a clause.
     #[must_use]
     pub const fn clause(&self) -> Option<&'static str> {
         match self {
@@ -105,7 +106,7 @@ struct DamagedBlock(u64);
 pub struct CheckpointReader {
     file: Arc<dyn DiskFile>,
     header: CheckpointHeader,
-    /// The header length that the header states.
+    /// The value of the header's length field.
     said_length: u64,
     layout: BodyLayout,
     file_size: u64,
@@ -207,7 +208,7 @@ impl CheckpointReader {
         self.file_size
     }
 
-    /// Bytes of state [STOR-76].
+    /// Returns the size of the application state in bytes [STOR-76].
     #[must_use]
     pub const fn len(&self) -> u64 {
         self.length
@@ -219,7 +220,7 @@ impl CheckpointReader {
         self.layout.block_data()
     }
 
-    /// The bytes of the file before the state.
+    /// Returns the file offset at which the application state begins.
     #[must_use]
     pub const fn header_len(&self) -> u64 {
         self.layout.start()
@@ -320,8 +321,8 @@ impl Seek for CheckpointReader {
     }
 }
 
-/// Reads and decodes the header of a file. Also returns the length that the header states; the size of the file
-/// bounds it [HARD-38].
+/// Reads and decodes a checkpoint header. Also returns the value of the header's length field, which must not exceed the file size `size`
+/// [HARD-38].
 pub(super) fn read_header(
     file: &dyn DiskFile,
     size: u64,

@@ -39,8 +39,8 @@ pub struct NewCheckpoint {
 }
 
 impl NewCheckpoint {
-    /// The checkpoint that an engine asks `member` to save. `head` is the first vote of the execution queue; it
-    /// becomes the next vote if the request names none [XFER-33].
+    /// Describes the checkpoint that `member` must save for the engine's `request`. If the request has no next vote, the checkpoint uses
+    /// `head`, the first vote in the execution queue [XFER-33].
     #[must_use]
     pub fn from_request(request: &SaveRequest, head: &Vote, member: MemberId) -> NewCheckpoint {
         NewCheckpoint {
@@ -105,18 +105,18 @@ pub enum PublishError {
     /// The announced size differs from the size in the header [HARD-47].
     #[error("{announced} bytes were announced, the header says {header}")]
     Announced {
-        /// The size in the status of the source.
+        /// The file size that the sending member announced in its status.
         announced: u64,
         /// The size in the header.
         header: u64,
     },
-    /// Nothing says how long the file is, so a part of it would look complete [HARD-391].
+    /// The file size is unknown, so a truncated copy could not be detected [HARD-391].
     #[error("neither the header nor the source says how long the checkpoint is")]
     UnknownSize,
     /// The source sent more bytes than it announced [HARD-391].
     #[error("the copy continues after the {announced} announced bytes")]
     Long {
-        /// The size in the status of the source.
+        /// The file size that the sending member announced in its status.
         announced: u64,
     },
 }
@@ -133,9 +133,8 @@ impl From<HeaderError> for PublishError {
     }
 }
 
-/// The number of bytes written between two syncs. The operating system writes unsynced bytes all at once at the end,
-/// and every log on the same disk waits for that. Smaller portions delay requests less, but take longer on disks with
-/// slow syncs.
+/// The number of bytes written between two syncs. A single sync at the end would flush the whole checkpoint at once, and stall every log on
+/// the same disk. A smaller value delays requests less, but slows checkpoints on disks with slow syncs.
 const PORTION: usize = 256 * 1024;
 
 /// A file in `Temp`. It is removed unless it is published [HARD-381].
@@ -190,8 +189,8 @@ impl<'a> Scratch<'a> {
             self.directory.remember(Promise { promised, relearn: None })?;
         }
         if is_made(reader.header()) {
-            // A tool has made this checkpoint. Mark it as a copy, or the replica would later assume that its own operator has put it here
-            // [V7-48].
+            // This checkpoint was created by a tool. Mark it as a copy. Otherwise the replica would later assume that an operator had
+            // placed the file in this directory [V7-48].
             self.directory.replace(&copy_mark(decree), &[])?;
         }
         let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
@@ -223,8 +222,8 @@ impl<'a> Scratch<'a> {
     }
 }
 
-/// The prefix of a state that a build of a service saved before the set was upgraded to that build's version. The version number follows
-/// the prefix [V7-63].
+/// Marks an application state that was saved during an upgrade, while the service's build was newer than the set's version. The state
+/// begins with this prefix, followed by the build's version number [V7-63].
 pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
 /// Reads the first bytes of a state: enough for [`SAVED_BY`] and the version number.
@@ -535,7 +534,8 @@ pub(super) fn finish_copy(
         return Err(PublishError::Short { expected, received });
     }
     if header.block_size == 0 && expected.is_some() && source.read(&mut [0]).is_ok_and(|more| more > 0) {
-        // A raw file does not state its size, and the size that the sender announced is wrong [HARD-391].
+        // The sender has sent more bytes than it announced. A checkpoint without blocks does not record its own size, so the true size is
+        // unknown [HARD-391].
         return Err(PublishError::Long { announced: received });
     }
     scratch.publish(request.decree, request.promised)

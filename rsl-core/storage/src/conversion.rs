@@ -209,7 +209,8 @@ impl<'a> Conversion<'a> {
     fn new_lineage(&self, members: &[Node], fork: Decree) -> Option<Lineage> {
         let mut old = read_lineage(&**self.disk, self.dir).ok().flatten()?;
         let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
-        // If no replica has started since the last conversion, undo its fork first. Repeating a conversion then gives the same identity.
+        // If no replica has started since the last conversion, go back to the set's previous identity first. Repeating a conversion then
+        // derives the same new identity.
         if let Some(last) = old.forks.pop_if(|_| is_unused) {
             old.set = last.parent;
         }
@@ -355,8 +356,8 @@ impl<'a> Conversion<'a> {
         if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
             && let Some(checkpoint) = start.checkpoint
         {
-            // The checkpoint may be ahead of the logs. So far the recorded data loss has explained that, but the record is removed below.
-            // Mark the checkpoint as a copy instead, because a copy may also be ahead [V7-21].
+            // Mark the checkpoint as a copy, because it may be ahead of the logs. That is allowed only for a copy or after a recorded data
+            // loss, and the record of the loss is removed below [V7-21].
             directory.replace(&copy_mark(checkpoint.decree), &[])?;
         }
         for change in &plan.changes {
@@ -442,7 +443,8 @@ impl<'a> Conversion<'a> {
             after.require_same_as(before)?;
             let proposed = after.tail.iter().filter_map(|vote| vote.reconfiguration());
             let sets = proposed.chain([&after.start.voting_configuration.members]);
-            // Without a checkpoint or a logged change, the files name no members: the caller supplies them at startup.
+            // Skip empty member lists. A directory without a checkpoint or a logged reconfiguration gets its members from the caller at
+            // startup.
             for set in sets.filter(|set| !set.nodes.is_empty() && self.log_members.is_empty()) {
                 require_members(set, members)?;
             }

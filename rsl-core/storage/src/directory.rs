@@ -124,8 +124,8 @@ pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// A data directory in use. Opening it creates missing directories, takes the lock and empties `Temp`.
 pub struct Directory {
     pub(super) disk: Arc<dyn Disk>,
-    /// The disk as the caller supplied it, which resolves the path on every call and so may reach another directory. This field is set only
-    /// if `disk` is [pinned](Disk::hold) to the open directory.
+    /// The original disk, kept only if `disk` is [pinned](Disk::hold) to the open directory. Unlike `disk`, it resolves the path on every
+    /// call, so it may reach a different directory.
     pub(super) by_path: Option<Arc<dyn Disk>>,
     path: PathBuf,
     temp: PathBuf,
@@ -253,7 +253,7 @@ impl Directory {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs a change after which a legacy program must not start.
+    /// Creates the guard file, which keeps a legacy program from starting here, and then runs `change`.
     pub(super) fn guarded(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let _changing = self.changing();
         guard::raise(&*self.disk, &self.path)?;
@@ -270,13 +270,13 @@ impl Directory {
         guard::update(&*self.disk, &self.path)
     }
 
-    /// Removes every sign that the directory has lost something, for the first member of a new set.
+    /// Deletes the files that record a data loss. This prepares the directory for the first member of a new set.
     pub(super) fn forget_loss(&self) -> io::Result<()> {
         self.forget(&LOSS_FILES)
     }
 
-    /// Removes the progress, vouch, repairs and execution files, when the history that they describe is not in the directory. As in any
-    /// empty directory, the log stays marked as possibly incomplete.
+    /// Deletes the progress, vouch, repairs and execution files. Call this when the directory no longer holds the history that these files
+    /// describe. The log stays marked as possibly incomplete, as in any empty directory.
     ///
     /// # Errors
     /// When the disk fails.
@@ -378,7 +378,7 @@ impl Directory {
         self.remove_mark_if(|mark| Promise::lost_in(mark).is_some())
     }
 
-    /// Clears the promise file's requirement to fetch certain votes again. Call it when those votes are durable in the log.
+    /// Records in the promise file that the replica has fetched its missing votes. Call this once those votes are durable in the log.
     ///
     /// # Errors
     /// Like [`remember`](Self::remember).
@@ -488,7 +488,8 @@ impl Listing {
         logs.chain(checkpoints).map(|name| name.to_string()).chain(self.copy_marks().map(copy_mark))
     }
 
-    /// The decrees of the checkpoints that do not follow from the earlier logs, such as checkpoints copied from another member.
+    /// Returns the decrees of the checkpoints that are marked as copies. The mark means that a checkpoint was not produced from this
+    /// directory's logs, for example because it came from another member.
     pub(super) fn copy_marks(&self) -> impl Iterator<Item = Decree> + '_ {
         self.entries.iter().filter_map(|entry| parse_copy_mark(&entry.name))
     }

@@ -141,7 +141,7 @@ pub trait DirLock: Send + Sync {
     }
 }
 
-/// What the path of a locked directory leads to at present.
+/// Whether the path of a locked directory still refers to that directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockPlace {
     /// The path still leads to the locked directory.

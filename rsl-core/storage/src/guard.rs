@@ -1,7 +1,8 @@
 //! The guard file, which keeps a legacy program from starting where it could lose or contradict acknowledged votes.
 //!
-//! The file exists while [`LegacyBarrier::find`] finds a reason. It is durable before a reason arises, and is removed only after the last
-//! reason is durably removed. So a crash leaves at worst a needless file, and opening the directory corrects that.
+//! The file exists as long as [`LegacyBarrier::find`] reports a barrier. It is persisted before a barrier is created, and deleted only
+//! after the removal of the last barrier is durable. At worst a crash leaves an unneeded guard file, which is deleted when the directory is
+//! next opened.
 
 use std::fmt;
 use std::io::{self, Seek as _};
@@ -21,7 +22,7 @@ const TEXT: &[u8] =
     b"This file keeps the legacy library from starting here: it could lose or contradict acknowledged votes.\n\
     Do not delete it. `rsl check-upgrade DIR` says why it is here, and what removes it.\n";
 
-/// Why a legacy program must not start in a directory. The text form also says how to remove the barrier.
+/// A reason why a legacy program must not start in a directory. The `Display` text also explains how to remove the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LegacyBarrier {

@@ -27,8 +27,8 @@ use crate::format::CheckpointHeader;
 use crate::types::{Ballot, Decree, MemberSet, ProtocolVersion};
 use crate::wire::{CookieLimit, checksum, encode_member_set};
 
-/// The highest plausible distance between a promise and the ballot of the next vote: one election per second for half
-/// a year in which nothing is decided. Larger values would exhaust the 32 bits of a ballot.
+/// How far a promised ballot may plausibly exceed the ballot of a checkpoint's next vote. The value allows one election per second for half
+/// a year without a commit. Larger values would exhaust the 32 bits of a ballot.
 const FURTHEST_BALLOT: u32 = 1 << 24;
 
 /// Checks the header fields against each other. `body` is the size of the body in bytes.
@@ -67,14 +67,14 @@ pub(super) fn believable_promise(header: &CheckpointHeader) -> Ballot {
     if header.promised.id.saturating_sub(next.id) > furthest(next) { next } else { header.promised }
 }
 
-/// How far a promised ballot can plausibly exceed `next`, the ballot of the checkpoint's next vote. The limit is wider for the empty
-/// ballot, which begins a configuration and does not tell how many elections came before.
+/// Returns how far a promised ballot may plausibly exceed `next`, the ballot of the checkpoint's next vote. The limit is higher if `next`
+/// is empty, as at the start of a configuration, because the number of earlier elections is then unknown.
 fn furthest(next: Ballot) -> u32 {
     if next == Ballot::EMPTY { 1 << 31 } else { FURTHEST_BALLOT }
 }
 
-/// Whether the next vote is a placeholder: the first decree of a configuration that has decided nothing. A
-/// placeholder does not contain the configuration number [WIRE-92] [HARD-44].
+/// Returns whether the checkpoint's next vote is a placeholder. A placeholder stands for the first decree of a new configuration that has
+/// committed nothing yet. It carries no configuration number [WIRE-92] [HARD-44].
 pub(super) fn is_placeholder(header: &CheckpointHeader) -> bool {
     let vote = header.next_vote.header();
     vote.ballot == Ballot::EMPTY && vote.configuration == 0
@@ -82,8 +82,8 @@ pub(super) fn is_placeholder(header: &CheckpointHeader) -> bool {
 
 /// Checks a header against the other checkpoints of its directory. `given` are the members that the caller supplies at startup.
 ///
-/// An operator may have changed the members in one file on purpose. Therefore only a difference of a single bit
-/// counts as damage, and not even that if the set `is_intended`: see [`intent_mark`].
+/// Member lists count as damaged only if they differ in exactly one bit, because an operator may have changed the members in one file on
+/// purpose. Even that difference is accepted if `is_intended` finds the marker file; see [`intent_mark`].
 pub(super) fn check_beside(
     header: &CheckpointHeader,
     others: &[CheckpointHeader],
@@ -134,8 +134,8 @@ pub(super) fn check_beside(
     )
 }
 
-/// The name of an empty marker file. The file records that an operator chose the members in this header, although they differ in only one
-/// bit from the members in another checkpoint. It also applies to later checkpoints with these members.
+/// Returns the name of the empty marker file which confirms that an operator chose this header's member list. Without the marker, a one-bit
+/// difference from another checkpoint's list counts as damage. The marker also covers later checkpoints with the same members.
 pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
     let mut bytes = BytesMut::new();
     encode_member_set(
@@ -148,8 +148,8 @@ pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
     Some(format!("{:016x}.members", checksum(&bytes)))
 }
 
-/// Whether the member list `own` is more likely to be right than `theirs`, when equally many files contain each. The list that contains
-/// more of the member ids in `header` wins. In a tie, the list that equals `given` wins.
+/// Decides between two member lists that occur in equally many checkpoints, and returns true if `own` wins. The winner is the list that
+/// contains more of the member ids mentioned in `header`. If that is a tie too, the list that equals `given` wins.
 fn is_likelier(
     own: &MemberSet,
     theirs: &MemberSet,
@@ -163,7 +163,7 @@ fn is_likelier(
     (known(own), is_given(own)) > (known(theirs), is_given(theirs))
 }
 
-/// The number of bits in which the member sets of two headers differ, as far as both formats can express them.
+/// Counts the bits that differ between the encoded member lists of two headers. Ports that only one of the two formats stores are ignored.
 pub(super) fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -> u32 {
     // Version 3 stores the application's port in the place where later versions store the learn port.
     let same_layout = one.version.has_string_ids() == other.version.has_string_ids();

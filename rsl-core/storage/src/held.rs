@@ -56,7 +56,7 @@ impl Disk for Held {
         self.open_with(path, OFlags::RDONLY)
     }
 
-    /// `/proc/self` would refer to the main thread, which may have ended.
+    /// Resolves `path` through `/proc/thread-self`. `/proc/self` would refer to the main thread, which may have exited.
     fn real_path(&self, path: &Path) -> PathBuf {
         let through = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));
         path.strip_prefix(&self.path).map_or_else(|_| path.to_owned(), |rest| through.join(rest))

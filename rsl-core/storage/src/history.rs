@@ -31,7 +31,7 @@ pub(super) struct History {
     pub(super) saved_next: Option<Vote>,
     /// The protocol version in force. `None` in an empty directory.
     pub(super) version: Option<ProtocolVersion>,
-    /// The checksum of the loaded state and of all requests after it, executed or not, with their decrees.
+    /// A checksum over the loaded state and all later requests with their decrees. It includes requests that are not yet executed.
     contents: u64,
 }
 
@@ -95,7 +95,8 @@ impl History {
         let saved =
             name.map(|name| CheckpointReader::open(&**disk, &name)).transpose().map_err(io::Error::other)?;
         let saved = saved.as_ref().map(CheckpointReader::header);
-        // A conversion may have given members to a checkpoint whose votes are of an earlier version.
+        // If the votes have version 1 or 2, prefer the checkpoint's version. A conversion may have upgraded the checkpoint to store
+        // members.
         let version = version
             .filter(|version| version.has_configuration())
             .or(saved.map(|header| header.version))
@@ -139,8 +140,8 @@ impl History {
         self.require_contents_of(before)
     }
 
-    /// Returns an error text if the files hold more history than a replica can replay. Such files must not be used to found a new set,
-    /// because no member is left to supply the rest.
+    /// Returns an error message if the replay stopped before the end of the history in the files. A new set must not be created from such
+    /// files, because no other member is left to supply the remaining entries.
     pub(super) fn unreached(&self) -> Option<String> {
         let holds_more = |note: &&Note| match note {
             Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),

@@ -17,8 +17,8 @@ use crate::wire::Vote;
 pub struct LogIndex {
     directory: PathBuf,
     files: RwLock<VecDeque<IndexedLog>>,
-    /// The logs older than `files`, which only learners read and which may be deleted at any time. `None`: they are not served [XFER-54].
-    /// Lock this mutex after `files`.
+    /// The logs that precede `files`, or `None` if older logs are not served [XFER-54]. They are read only for members that are catching
+    /// up, and may be deleted at any time. Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
     /// Learners cannot fetch the log from this decree or an earlier one; see `serve_after`.
     unserved: OnceLock<Decree>,
@@ -185,7 +185,8 @@ impl LogIndex {
         }
     }
 
-    /// Serves only the votes after a copied checkpoint. A learner would wrongly treat the votes before the checkpoint as chosen [V7-18].
+    /// Stops serving the votes up to `copied`, the decree of a checkpoint copied from another member. Those votes may never have been
+    /// chosen, but a member that fetched them would treat them as chosen [V7-18].
     pub(super) fn serve_after(&self, copied: Decree) {
         self.unserved.get_or_init(|| copied);
     }
@@ -268,9 +269,11 @@ impl LogIndex {
         log.end = end;
     }
 
-    /// The answer to a FetchVotes request for `decree`: the oldest file that contains a vote for it, from the last
-    /// such vote on, and every later file. An empty answer means that there is nothing to send [WIRE-35] [XFER-3]
-    /// [HARD-61]. The answer ends before a file that cannot be opened, and never begins with a replaced vote.
+    /// Returns the log ranges to send in reply to a FetchVotes request for `decree`. The result is empty if there is nothing to send
+    /// [WIRE-35] [XFER-3] [HARD-61].
+    ///
+    /// The reply starts in the oldest file with a vote for `decree`, at that file's last vote for `decree`. It never starts at a vote that
+    /// was replaced. It continues through all later files, and stops early if a file cannot be opened.
     #[must_use]
     pub fn segments(&self, decree: Decree) -> Vec<Segment> {
         let open = |(log, place): (LogFile, Place)| {
@@ -288,7 +291,7 @@ impl LogIndex {
     fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
         let (needed, older) = (self.read(), self.older());
         let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*needed).collect();
-        // Only linked votes make a later file begin below the last vote of an earlier one [V7-21].
+        // A later file replaces this file's votes if it begins below this file's last decree. This happens only with linked votes [V7-21].
         let is_replaced = |at: usize, last| {
             files
                 .iter()
@@ -311,8 +314,8 @@ impl LogIndex {
             .collect()
     }
 
-    /// Reads accepted votes from decree `from` on, the last vote of each decree. Returns at least one vote, and as
-    /// many as fit in `max_bytes`. Returns nothing if `from` is not in the index.
+    /// Reads the latest accepted vote of each decree, starting at `from`. Returns as many votes as fit in `max_bytes`, but at least one.
+    /// The result is empty if `from` is not in the index.
     ///
     /// # Errors
     /// When a record cannot be read or is damaged [HARD-376].

@@ -53,7 +53,7 @@ pub trait AppendLog: std::fmt::Debug + Send {
     /// Leaves the log in the form that a restarting replica expects. Called after the last write.
     ///
     /// # Errors
-    /// When the storage fails. Every record is durable all the same, but a journal must keep its copy.
+    /// When the storage fails. No record is lost, but a journal must then keep its copy of the records.
     fn close(&mut self) -> std::io::Result<()>;
 }
 
@@ -92,8 +92,8 @@ pub struct LogWriter {
     name: Decree,
     /// The end of the durable records in `file`, a multiple of 512 [STOR-81].
     end: u64,
-    /// Whether the file may be truncated to `end` after a failed write. False if older records follow `end`: the
-    /// model of the old library overwrites them [HARD-371].
+    /// Whether the file may be truncated to `end` after a failed write. This is false only when the legacy library is simulated and is
+    /// overwriting older records that follow `end` [HARD-371].
     can_cut: bool,
     /// A handle to `file` that is set while the file's newest records are durable only in a journal.
     journaled_file: Option<Arc<dyn DiskFile>>,
@@ -136,7 +136,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// Adds the records of `next`, unless they begin another file.
+    /// Appends the records of `next` to this batch. Returns false, and appends nothing, if `next` starts a new log file.
     fn take_in(&mut self, next: &Batch) -> bool {
         if next.new_log.is_some() {
             return false;
@@ -284,7 +284,7 @@ impl LogWriter {
         for mut batch in self.take_pending() {
             let name = batch.new_log.unwrap_or(self.name);
             let written = if batch.new_log.is_some() {
-                // A log must not become durable before the one that it follows.
+                // Close the current log first, so that it is durable before the new log is.
                 self.close().and_then(|()| {
                     self.journaled();
                     self.write(&mut batch)

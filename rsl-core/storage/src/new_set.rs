@@ -1,7 +1,7 @@
 //! Creates a new replica set from the surviving directories of an old set: `rsl recover` and `rsl convert --members`.
 //!
-//! Recovery changes no record. It appends what a primary would have logged if it had been elected and had then changed the members. So the
-//! links between votes stay valid, and the new configuration number voids all old promises, also at legacy members.
+//! Recovery modifies no existing record. It appends the records that a newly elected primary would log to change the members. So the links
+//! between votes stay valid, and the new configuration number invalidates all old promises, even on legacy members.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -61,15 +61,16 @@ impl Survivor {
 
     /// Selects the survivor that holds every chosen vote found in any of `survivors`.
     ///
-    /// Every executed decree is chosen. So the candidates are the survivors that have executed the most, or whose votes continue that
-    /// state. They are all in one configuration, and ballots are comparable only within a configuration: the newest vote decides, as in an
-    /// election [V7-16].
+    /// Executed decrees are always chosen. So a survivor is a candidate if it has executed the most decrees, or if its votes continue from
+    /// that most advanced state. All candidates are in the same configuration, so their ballots can be compared. The candidate with the
+    /// newest vote wins, as in an election [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
         let chosen = survivors.iter().map(|one| one.start().executed).max()?;
         let next = chosen.next();
         let furthest = survivors.iter().filter(|one| one.start().executed == chosen).map(|one| &one.history);
-        // After a copied checkpoint the log may continue with votes of a deposed primary, so the checkpoint's vote takes precedence.
+        // Prefer the next vote stored in the checkpoint. If the checkpoint was copied from another member, the log may hold a stale vote
+        // from a deposed primary instead.
         let successors: Vec<&Vote> = furthest
             .filter_map(|one| {
                 one.saved_next.as_ref().filter(|vote| vote.decree() == next).or(one.vote_at(next))
@@ -86,7 +87,7 @@ impl Survivor {
             })
     }
 
-    /// Why no new set with these members can begin here.
+    /// Returns the reason, if any, why a new set with `members` cannot be created from this directory.
     #[must_use]
     pub fn problem(&self, members: &[Node]) -> Option<String> {
         let set = MemberSet { nodes: members.to_vec(), ..MemberSet::default() };
@@ -149,7 +150,8 @@ impl Survivor {
         directory.disk.sync_dir(directory.path())
     }
 
-    /// The records of a primary that is elected above `promised`, completes the history, and changes the members.
+    /// Builds the records that a new primary would log to commit the pending votes and then change the members. The records use a ballot
+    /// higher than `promised`.
     fn change_to(
         &self,
         members: &[Node],
@@ -217,10 +219,10 @@ pub(super) fn require_members(found: &MemberSet, meant: &[Node]) -> io::Result<(
     require_equal("the list of members", named(&found.nodes), named(meant))
 }
 
-/// Makes a directory the start of a new set with these members, as `rsl convert --members` does. No replica may use it.
+/// Converts a directory for a new set with the given members, as `rsl convert --members` does. The directory must not be in use.
 ///
 /// # Errors
-/// When the disk fails, the result is wrong, or (as `InvalidInput`) the members cannot be given.
+/// When the disk fails, the result fails verification, or (as `InvalidInput`) the conversion to these members is not possible.
 pub fn give_members(disk: &Arc<dyn Disk>, dir: &Path, members: &[Node]) -> io::Result<()> {
     let mut conversion = Conversion::new(disk, dir);
     conversion.members = Some(members.to_vec());

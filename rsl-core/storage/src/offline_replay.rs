@@ -51,7 +51,7 @@ pub fn offline_replay(
     let settings = RestoreSettings {
         member: MemberId::EMPTY,
         version: ProtocolVersion::V1,
-        // Execution needs configuration 1, but not its real members.
+        // The replay needs an initial configuration but does not use its members, so an empty list is enough.
         initial_members: Some(Arc::default()),
         retention: Retention::default(),
         refuse_damaged_tail: false,
@@ -112,7 +112,8 @@ pub fn save_offline_replay(
         next_vote,
         promised: replayed.promised,
         configuration: Configuration {
-            // The caller chooses the decree, and no configuration may begin after it [HARD-68].
+            // The caller may choose any decree for the checkpoint. Cap the configuration's first decree, so that the header stays valid
+            // [HARD-68].
             initial_decree: replayed.configuration.initial_decree.min(next),
             ..replayed.configuration.clone()
         },

@@ -12,9 +12,10 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Directory {
-    /// Makes `index` serve every log until the log is deleted, and adds the older logs to it. Nothing depends on these logs, so the
-    /// backward search simply stops at a gap, at damage, or at a copied checkpoint. The votes before such a checkpoint may never have been
-    /// chosen.
+    /// Adds the older logs to `index`, and makes the index serve every log until that log is deleted.
+    ///
+    /// The older logs are optional, so the backward search stops without an error at a gap or at damage. It also stops at a copied
+    /// checkpoint, because the votes before that checkpoint may never have been chosen.
     pub fn serve_older_logs(&self, index: &LogIndex) {
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
         let (oldest, copied) = (index.oldest(), listing.copy_marks().max());
@@ -26,7 +27,8 @@ impl Directory {
                 break;
             }
             let Some((log, first)) = next.and_then(|next| self.index_log(name, &next)) else { break };
-            // A primary starts no new log for a checkpoint that it copies, so this file has votes on both sides of the checkpoint.
+            // This log may hold votes from both before and after the copied checkpoint, because a primary does not start a new log when it
+            // copies a checkpoint. Serve only the later votes.
             if let Some(copied) = copied.filter(|copied| name <= *copied) {
                 index.serve_after(copied);
             }
@@ -48,7 +50,8 @@ impl Directory {
         }
     }
 
-    /// The index of a log and its first vote, if the log is intact and leads to the vote `next`.
+    /// Scans the log `name`, and returns its index and its first vote. Returns `None` if the log is damaged, or if `next` does not directly
+    /// follow the log's last vote.
     fn index_log(&self, name: Decree, next: &Vote) -> Option<(IndexedLog, Vote)> {
         let file = self.disk().open(&self.file(FileName::Log(name)), OpenMode::Read).ok()?;
         let mut scanner = LogScanner::new(&*file).ok()?;

@@ -113,7 +113,7 @@ impl DiskFile for OsFile {
         if self.resized.swap(false, Ordering::Relaxed) {
             self.file.sync_all()
         } else {
-            // fdatasync flushes the data, and the size as far as reading the data needs it [STOR-19].
+            // `fdatasync` is enough, because it also persists the new file size after an append [STOR-19].
             self.file.sync_data()
         }
     }
@@ -160,12 +160,14 @@ impl DiskFile for OsFile {
     }
 }
 
-/// The metadata of the entry `name`, or `None` if it was removed meanwhile or is another program's dangling link. `followed` is what the
-/// system says after following links, as opening the file does. `unfollowed` asks the system whether the entry is a link, and for its own
-/// metadata.
+/// Returns the metadata of the directory entry `name`. Returns `None` if the entry has been removed, or is another program's dangling
+/// symlink.
+///
+/// `followed` is the result of a `stat`, which follows symlinks. `unfollowed` performs an `lstat`, and also returns whether the entry is a
+/// symlink.
 ///
 /// # Errors
-/// With the path, when the file cannot be examined: it may contain promises [HARD-64].
+/// When the file cannot be examined. It must not be skipped, because it may contain promises [HARD-64]. The error names the path.
 pub(super) fn examine<T>(
     directory: &Path,
     name: &str,
@@ -319,7 +321,7 @@ impl OsDisk {
     }
 }
 
-/// For a disk that opens its files in another way.
+/// Helpers for other `Disk` implementations that open their files themselves.
 #[doc(hidden)]
 impl OsDisk {
     /// Takes over an open file.

@@ -21,7 +21,8 @@ pub enum Note {
         decree: Decree,
         /// The reason.
         reason: String,
-        /// The `HARD` clause of the specification that rejects the file, if the legacy library would use the file or crash.
+        /// The id of the `HARD` clause in the specification that rejects the file. It is set only if the legacy library would accept the
+        /// file, or crash on it.
         clause: Option<&'static str>,
     },
     /// A torn last record was dropped [STOR-30].
@@ -67,7 +68,7 @@ pub enum Note {
     Shortfall {
         /// The decree of the newest vote in the logs.
         held: Decree,
-        /// A chosen decree that the logs once held.
+        /// The decree that the progress file records as logged and chosen.
         proved: Decree,
     },
     /// The promise file was damaged, and is replaced. Only [`restore_or_repair`](super::restore_or_repair) does this.
@@ -98,8 +99,8 @@ pub enum Note {
         /// What is wrong.
         reason: String,
     },
-    /// A log begins with votes of earlier logs and contains nothing new. Legacy skips the votes too, but then appends
-    /// to the file and crashes. This restart sets the file aside.
+    /// A log only repeats votes from earlier logs, and was set aside. The legacy library skips such votes too, but then appends to the file
+    /// and crashes.
     RepeatingLog(PathBuf),
     /// A checkpoint that a replayed request asked for could not be saved.
     SaveFailed(String),
@@ -244,7 +245,7 @@ pub enum RestoreReason {
         /// The directory that needs an intact checkpoint.
         directory: PathBuf,
     },
-    /// The application refuses a checkpoint whose checksums are correct, and the other files do not lead to its state [HARD-374].
+    /// The application refused to load an intact checkpoint, and the state cannot be rebuilt from the other files [HARD-374].
     #[error(
         "the application could not load it{why}. The file shows no damage, nothing in this directory can take its place, and nothing \
          was changed: start a build of the service that can load it (see docs/RECOVERY.md#the-application-refuses-a-checkpoint)"

@@ -18,8 +18,8 @@ use crate::wire::Checksum;
 
 /// The first bytes of a resumed transfer. No checkpoint begins with these bytes.
 const MAGIC: [u8; 8] = *b"RSLRESUM";
-/// The number of bytes before the resume offset that the source's checksum covers. They may lie in a block whose own checksum has not
-/// arrived yet.
+/// When a copy resumes, the sender's checksum covers this many bytes before the resume offset. The block checksums may not cover these
+/// bytes, because the last received block may be incomplete.
 const OVERLAP: u64 = 4096;
 
 /// A checkpoint that was copied only in part.
@@ -40,8 +40,8 @@ pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
     name.strip_prefix("Copy-")?.strip_suffix(".tmp")?.replace('-', ":").parse().ok()
 }
 
-/// Prepares a resumed transfer. Returns the 16 bytes that the source sends instead of the header and the first `offset` bytes of the body,
-/// and the file offset from which it continues.
+/// Prepares the sender to resume a checkpoint transfer at `offset` in the body. Returns a 16-byte preamble, and the file offset from which
+/// to continue. The preamble is sent in place of the bytes that the receiver already has.
 ///
 /// # Errors
 /// When the file has no blocks, is too short, or cannot be read.

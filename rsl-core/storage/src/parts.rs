@@ -14,7 +14,7 @@ pub(crate) struct Parts {
     /// The long votes, each with the offset in `rest` before which it belongs.
     long: Vec<(usize, Bytes)>,
     long_len: usize,
-    /// The other records, and all padding.
+    /// All records that are not in `long`, and all padding.
     rest: Vec<u8>,
 }
 
@@ -23,7 +23,7 @@ impl Parts {
         self.long_len + self.rest.len()
     }
 
-    /// The memory that stays after [`clear`](Self::clear).
+    /// Returns the number of bytes that stay allocated after [`clear`](Self::clear).
     pub(crate) const fn capacity(&self) -> usize {
         self.rest.capacity()
     }

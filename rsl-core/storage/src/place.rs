@@ -48,15 +48,15 @@ impl Directory {
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Whereabouts::Gone);
             }
-            // This process must be the holder, because no other process can find the moved directory. On this disk, a lock outlives its
-            // lock file.
+            // This process must still hold the lock itself, because no other process can find the moved directory. On some disks, a lock
+            // stays held after its lock file is deleted.
             Err(LockError::Held { .. }) if place == Whereabouts::Moved => {}
             Err(error) => return Err(io::Error::other(error)),
         }
         Ok(place)
     }
 
-    /// Like [`place`](Self::place).
+    /// Locks the directory again if needed, like [`place`](Self::place), but treats a missing directory as an error.
     ///
     /// # Errors
     /// Like [`place`](Self::place), and when the directory is gone.

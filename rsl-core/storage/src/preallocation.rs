@@ -6,28 +6,32 @@ use std::io;
 use super::disk::DiskFile;
 use crate::types::MemberId;
 
-/// The fewest and the most bytes that are reserved at a time. Their number grows with the file, so that a thousand quiet sets do
-/// not take gigabytes.
+/// The minimum and maximum number of bytes to reserve at a time. The amount grows with the file, so that a thousand idle sets do not
+/// reserve gigabytes.
 const FIRST_BLOCKS: u64 = 64 * 1024;
 const BLOCKS: u64 = 4 * 1024 * 1024;
 
-/// The minimum number of zeroes that are preallocated after a linked vote. Their number grows with the file, so that quiet sets stay small.
+/// The minimum number of zero bytes to preallocate once a log holds a linked vote. The amount grows with the file, so that idle sets use
+/// little disk space.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
-/// A long log with short records preallocates this many times more zeroes, so that far fewer than 1% of its writes wait for zeroing. Long
-/// records do not gain from this: they would use up the zeroes too soon, and each wait would be longer.
+/// The factor by which the preallocation step grows in a large log with short records. Far fewer than 1% of the writes then wait for
+/// zeroing. The factor does not apply to long records, which would fill the space quickly and only wait longer each time.
 pub(super) const GROWTH: u64 = 4;
 
-/// The number of flushes without preallocated zeroes after records have piled up. Removing and writing zeroes takes as long as several
-/// syncs. A long pause would keep a busy log slow, because each stall of the disk piles up records.
+/// The number of flushes for which zeroing is suspended after a backlog of records. The pause should not be short, because removing and
+/// rewriting the zeroes costs as much as several syncs. It should not be long either: every disk stall causes a backlog, so a busy log
+/// would stay slow.
 const PAUSE: u32 = 16;
 
-/// How far the space of a log file is preallocated, and in which way.
+/// Tracks the space that is preallocated at the end of a log file.
 ///
-/// By default the file system reserves blocks, and the file still ends with its last record [STOR-10]. With zeroes a sync is faster still,
-/// because the file size does not change. Zeroes are only for clusters without legacy members [DEC-20]: if a legacy replica takes the
-/// directory over after a crash, it sends the zeroes to other replicas, which fail on them. A legacy replica cannot read a file with a
-/// linked vote anyway, so such a file gets zeroes by default.
+/// By default the file system only reserves blocks, and the file still ends with its last record [STOR-10]. Filling the space with zeroes
+/// makes syncs even faster, because the file size does not change.
+///
+/// Zeroes are safe only in clusters without legacy members [DEC-20]. A legacy replica that took over the directory after a crash would send
+/// the zeroes to its peers, and those peers would fail. A file with a linked vote gets zeroes by default, because a legacy replica cannot
+/// read that file anyway.
 #[derive(Debug)]
 pub struct Preallocation {
     /// The end of the reserved blocks.
@@ -36,7 +40,7 @@ pub struct Preallocation {
     zeroed_until: u64,
     /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later records may lie over zeroes.
     is_linked: bool,
-    /// The number of further flushes without zeroes.
+    /// The number of flushes left until zeroes are preallocated again.
     pause: u32,
     /// The number of bytes to zero at a time; 0 means that blocks are reserved instead.
     zeroes: usize,
@@ -76,8 +80,8 @@ impl Preallocation {
         self.pause = self.pause.saturating_sub(1);
     }
 
-    /// Whether records are written over preallocated zeroes. If so, after a power failure any pages of the last record may survive, not
-    /// only the first ones.
+    /// Returns whether records are written over preallocated zeroes. In that mode a power failure may keep any subset of the last record's
+    /// pages, not just a prefix.
     pub(super) const fn is_zeroed(&self) -> bool {
         (self.zeroes > 0 || self.is_linked) && self.pause == 0
     }
@@ -159,8 +163,8 @@ impl Preallocation {
     }
 }
 
-/// Writes `count` zeroes at `offset`, in small pieces. Linux caches a large write in large units, and every later write or sync
-/// of one record would visit all blocks of its unit.
+/// Writes `count` zeroes at `offset`, in small pieces. After one large write, Linux would cache the range in large units. Each later write
+/// or sync of a small record would then have to visit every block of such a unit.
 pub(super) fn write_zeroes(file: &dyn DiskFile, offset: u64, count: u64) -> io::Result<()> {
     static PIECE: [u8; 32 * 1024] = [0; _];
     (0..count).step_by(PIECE.len()).try_for_each(|done| {

@@ -1,5 +1,5 @@
-//! The replay of a working directory: selects a checkpoint, then reads the logs [STOR-59]. It writes nothing but the
-//! checkpoints that replayed requests ask for, and the mark of a copied checkpoint.
+//! Replays a data directory: selects a checkpoint, then reads the logs [STOR-59]. The replay writes only two kinds of files: checkpoints
+//! that replayed requests ask for, and marker files for copied checkpoints.
 
 mod choice;
 mod damage;
@@ -47,12 +47,11 @@ pub(super) struct ScannedLog {
     pub(super) end: LogEnd,
     /// The highest ballot in this log's Vote and Prepare records.
     pub(super) highest_ballot: Ballot,
-    /// Damage follows after `end`.
+    /// Whether the log is damaged after `end`.
     pub(super) is_damaged: bool,
 }
 
-/// A torn or damaged vote at the end of a log that is not the newest. The next vote must have the same decree
-/// [HARD-35].
+/// A torn or damaged vote at the end of an older log. The first vote in the following logs must repeat this vote's decree [HARD-35].
 struct Hidden {
     path: PathBuf,
     offset: u64,
@@ -84,20 +83,19 @@ pub(super) struct Replay<'a> {
     pub(super) logs: Vec<ScannedLog>,
     /// Whether complete records follow a torn one in the newest log. They are removed together with it.
     pub(super) records_after_torn: bool,
-    /// The logs after the end of the usable history, oldest first: after a gap that an unusable checkpoint covers, or after
-    /// damage.
+    /// The logs that cannot be replayed, oldest first. They follow either damage, or a gap that only an unusable checkpoint covers.
     pub(super) logs_after_gap: Vec<Decree>,
     /// The last vote after the gap in the logs. If a Decision record follows that vote, this is the new configuration's placeholder vote.
     vote_after_gap: Option<Vote>,
     /// The logs that only repeat earlier records, or whose votes were all replaced.
     pub(super) repeating: Vec<Decree>,
-    /// Whether a later record has replaced the votes after `executed`. Also set if a log whose name is above `executed` has a record for a
-    /// decree below `executed`.
+    /// Whether a later record has replaced the votes after `executed`. This is also assumed if a log is named after a decree above
+    /// `executed`, but holds a linked vote below `executed`.
     has_replaced: bool,
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
     pub(super) saving_refused: bool,
-    /// Whether a log that is not replayed, and may be deleted, contains a promise that is stored nowhere else.
+    /// Whether some promise is stored only in an old log. Such logs are not replayed, and may be deleted.
     pub(super) promise_only_in_old_logs: bool,
     /// The checkpoints that the replay saved.
     pub(super) saved: Vec<CheckpointInfo>,
@@ -107,11 +105,11 @@ pub(super) struct Replay<'a> {
     pub(super) refused: Vec<(Decree, String)>,
     /// The newest unusable checkpoint, and the reason.
     damaged: Option<(Decree, String)>,
-    /// The replay begins at a decree that the caller names, and tries no checkpoint.
+    /// Whether the replay starts at a decree chosen by the caller, without loading a checkpoint.
     ignores_checkpoints: bool,
     /// Which missing data the replica can fetch from other members.
     help: Help,
-    /// Whether the history ends before damage.
+    /// Whether the replay stopped early because a log is damaged.
     pub(super) is_cut: bool,
     /// The contents of the progress file: how far the logs are known to have reached.
     pub(super) progress: Progress,
@@ -122,7 +120,7 @@ pub(super) struct Replay<'a> {
     highest_vote: Decree,
     /// The last decree that a linked vote reports as chosen. Votes below this decree can no longer be replaced.
     last_chosen: Decree,
-    /// The configuration that the votes and decisions so far have reached.
+    /// The configuration number after the last Vote or Decision record that was read.
     last_configuration: u32,
     hidden: Option<Hidden>,
 }
@@ -207,13 +205,14 @@ impl<'a> Replay<'a> {
         self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
-        // Add the promises of the unusable checkpoints, because no log contains the promise of a copied checkpoint [PROTO-14]. Do this
-        // after reading the logs, or each replayed Decision record would raise these promises.
+        // Include the promised ballots of the unusable checkpoints. If such a checkpoint was copied, its ballot is in no log [PROTO-14].
+        // This must happen after the logs are read, because each replayed Decision record increments the promised ballot.
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
         if let Some(directory) = save_to.filter(|_| self.ahead && self.has_replaced) {
-            // The log that leads to the checkpoint is set aside. After a crash, the replica must not mistake the missing log for lost data.
+            // Mark the checkpoint as a copy, because the log before it will be set aside. Otherwise, after a crash, the replica would
+            // mistake the missing log for lost data.
             self.mark(directory, self.executed)?;
         }
         self.leave_log_of_unusable_checkpoint()?;
@@ -230,8 +229,8 @@ impl<'a> Replay<'a> {
         save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
     }
 
-    /// Executes the chosen decrees after `decree`, for a caller that has the state from elsewhere or needs none. Even if an error follows,
-    /// the decrees that `target` has executed are chosen.
+    /// Executes the chosen decrees after `decree`, without loading a checkpoint. The caller either has the state already or needs none.
+    /// Every decree passed to `target` is chosen, even if this call later fails.
     pub(super) fn run_after(
         &mut self,
         decree: Decree,
@@ -241,7 +240,8 @@ impl<'a> Replay<'a> {
         self.read_logs(target, None)
     }
 
-    /// The difference in age between the newest replayed log and the checkpoint, or the first replayed log [XFER-32].
+    /// Returns how long after the checkpoint the newest replayed log was last modified. Without a checkpoint, the time is measured from the
+    /// first replayed log [XFER-32].
     pub(super) fn checkpoint_lag(&self) -> Duration {
         let modified = |name| self.listing.modified(name);
         let newest = self.logs.last().and_then(|log| modified(FileName::Log(log.indexed.name)));
@@ -253,8 +253,8 @@ impl<'a> Replay<'a> {
         newest.zip(older).map_or(Duration::ZERO, |(newest, older)| newest.saturating_sub(older))
     }
 
-    /// Saves the checkpoint that a replayed request asked for, at the decree of the request [XFER-46]. The start
-    /// continues if this fails [HARD-362].
+    /// Saves a checkpoint at the last executed decree, because a replayed request asked for one [XFER-46]. A failure does not stop startup
+    /// [HARD-362].
     fn save(&mut self, directory: &Directory, next_vote: &Vote, target: &mut dyn RestoreTarget) {
         if self.refused.iter().any(|(decree, _)| *decree >= self.executed) {
             return self.save_for_nothing(target);
@@ -309,8 +309,7 @@ impl<'a> Replay<'a> {
         Ok(Some(Loaded { info, version, promised, next_vote, copied: false }))
     }
 
-    /// Drops all votes after the executed state, because a later record replaces them. This happens when the state comes from a copied
-    /// checkpoint.
+    /// Drops all unexecuted votes, because a later record replaces them. This happens when the state was loaded from a copied checkpoint.
     fn replace_accepted(&mut self) -> Result<(), EncodeError> {
         let number = self.accepted.header().configuration;
         self.accepted = empty_vote(self.settings.version, self.settings.member, Decree::ZERO, number)?;
@@ -319,7 +318,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Takes the next vote of a checkpoint that is ahead of every log as the accepted vote.
+    /// If the checkpoint is ahead of all logs, makes the next vote in its header the accepted vote.
     fn take_next_vote(&mut self) -> Result<(), RestoreError> {
         if let Some(loaded) = &self.checkpoint
             && loaded.next_vote.decree() > self.accepted.decree()
@@ -331,13 +330,13 @@ impl<'a> Replay<'a> {
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
             }
-            // Set aside empty logs that are named after a later decree. Such a log would be mistaken for the first log after a later
-            // checkpoint.
+            // Set aside empty logs whose name is above the vote's decree. Otherwise such a log would later be mistaken for the log that
+            // follows a newer checkpoint.
             let emptied =
                 self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
             self.repeating.extend(emptied.map(|log| log.indexed.name));
-            // If a log is already named after the vote's decree, append to that log [HARD-371]. If the vote cannot follow the log's last
-            // record, the log has a wrong name [STOR-17].
+            // If a log is already named after the vote's decree, the vote will be appended to that log [HARD-371]. Fail if the vote cannot
+            // follow the log's last record, because the log is then misnamed [STOR-17].
             let goes_on = self.logs.iter().find(|log| log.indexed.name == found.decree);
             if let Some(log) = goes_on.filter(|log| !log.indexed.takes(found.decree)) {
                 let path = self.path.join(FileName::Log(found.decree).to_string());
@@ -358,8 +357,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Takes the members that the caller names if no checkpoint contains any [STOR-64]. This happens before the logs
-    /// are read, because a checkpoint that the replay saves contains the members too [XFER-46].
+    /// Uses the caller's initial members if the checkpoint has supplied no members [STOR-64]. This must run before the logs are read,
+    /// because the replay may save a checkpoint, which stores the members [XFER-46].
     fn take_initial_members(&mut self) {
         if let Some(members) = &self.settings.initial_members
             && self.state_configuration.members.nodes.is_empty()

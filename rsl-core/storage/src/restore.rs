@@ -25,16 +25,16 @@ pub struct RestoreSettings {
     pub member: MemberId,
     /// The protocol version in the configuration [STOR-65].
     pub version: ProtocolVersion,
-    /// The members that the caller names, for replicas whose files contain none [STOR-64].
+    /// The member list to use if the replica's files contain none [STOR-64].
     pub initial_members: Option<Arc<MemberSet>>,
     /// The files to keep when the replay saves a checkpoint.
     pub retention: Retention,
     /// Whether the start fails at a complete last record with a wrong checksum, instead of dropping it. The record
     /// may have been acknowledged [HARD-34].
     pub refuse_damaged_tail: bool,
-    /// The number of bytes that are zeroed at a time before log records are written over them; see
-    /// [`Preallocation`](super::Preallocation). The log must have been written with the same setting. 0 means that
-    /// log files end with their last record, as any cluster with legacy members needs it [DEC-20].
+    /// The number of zero bytes to preallocate in the log at a time; see [`Preallocation`](super::Preallocation). The existing log must
+    /// have been written with the same setting. With 0, log files end with their last record. A cluster with legacy members must use 0
+    /// [DEC-20].
     pub zeroes_ahead: usize,
 }
 
@@ -49,7 +49,7 @@ pub enum SaveAnswer {
     Failed,
 }
 
-/// The application, as the restart calls it. All calls come in order from one thread.
+/// The application callbacks that a replica uses while it restarts. All calls are made in order, from one thread.
 pub trait RestoreTarget {
     /// Loads the state of a checkpoint, or the initial state. If it returns false, the restart tries an older
     /// checkpoint.
@@ -66,8 +66,8 @@ pub trait RestoreTarget {
         None
     }
 
-    /// Reports the configuration of the state that the replay begins with: before the first `load`, and after the last one. It
-    /// has no members unless a checkpoint names them [API-93].
+    /// Reports the configuration in which the replay starts. This is called before the first `load`, and again after the last `load`. The
+    /// member list is empty unless a checkpoint has supplied it [API-93].
     fn configured(&mut self, configuration: &Configuration) {
         let _ = configuration;
     }
@@ -153,9 +153,8 @@ pub fn restore_or_learn(
     restore_with(directory, settings, target, Help::Checkpoints)
 }
 
-/// Like [`restore_or_learn`], but damage in a log does not end the start either. The replica keeps the history before the damage, sets the
-/// damaged files aside (`.unreachable`), and votes only when nothing is missing any more. A damaged promise file is replaced in the same
-/// way.
+/// Like [`restore_or_learn`], but also tolerates a damaged log. The replica keeps the records before the damage, and renames the damaged
+/// files to `.unreachable`. It does not vote until it has fetched all missing entries. A damaged promise file is replaced in the same way.
 ///
 /// # Errors
 /// Like [`restore`]. I/O errors do not count as damage: the files may be intact.
@@ -334,9 +333,9 @@ fn create(
     Ok(writer(directory, settings, vec![log.clone()], &log))
 }
 
-/// Opens the log when the checkpoint is ahead of every log. The log is named after the next vote of the checkpoint.
-/// An existing log of that name is continued, never emptied [HARD-371]. Promises that no remaining file would contain
-/// are written again [HARD-40] [HARD-41].
+/// Opens the log for appending when the checkpoint is ahead of all logs. The log is named after the decree that follows the checkpoint. If
+/// that log exists, its records are kept [HARD-371]. The promised ballot is persisted again if neither this log nor the checkpoint holds it
+/// [HARD-40] [HARD-41].
 fn open_ahead(
     directory: &Directory,
     settings: &RestoreSettings,
@@ -377,8 +376,8 @@ fn open_ahead(
         let number = replay.voting_configuration.number;
         let header = Header::new(version, replay.promised.member, name, number, replay.promised);
         let prepare = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
-        // Log the Prepare for a legacy replica that may take over the directory. Skip this in versions 1 and 2, whose checkpoint headers
-        // hold no promise: the Prepare would make a legacy replica fail at its next checkpoint.
+        // Also log the promise as a Prepare, in case a legacy replica takes over the directory. Skip this in versions 1 and 2. Their
+        // checkpoints cannot store a promise, so the Prepare would make a legacy replica fail at its next checkpoint.
         if loaded.version.has_configuration() && prepare.encode().is_ok() {
             log.append(&prepare, None).map_err(fail)?;
         }
@@ -408,8 +407,9 @@ fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> R
     Ok(())
 }
 
-/// Sets logs aside that must not be continued: those after a gap [HARD-374] or damage, and those that only repeat others. Before that,
-/// stores the facts that are known only from these logs, unusable records or obsolete logs. `known` is what the promise file holds.
+/// Sets aside the logs that follow a gap [HARD-374] or damage, and the logs that duplicate others. First persists the promised ballot and
+/// any data loss, because these may be known only from discarded records or obsolete logs. `known` is the current content of the promise
+/// file.
 fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> Result<(), RestoreError> {
     let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && !replay.is_cut;
     let is_new_loss = replay.is_lost() && replay.relearn != known.relearn;

@@ -56,7 +56,8 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
     names
 }
 
-/// The oldest log to keep. At least one record must stay, or a starting replica would conclude that it has lost its logs [HARD-398].
+/// Returns the oldest log to keep: `needed`, or the newest non-empty log if that is older. Without any record, a restarting replica would
+/// conclude that it has lost its logs [HARD-398].
 fn with_last_record(listing: &Listing, needed: Decree) -> Decree {
     let used = listing.logs.iter().rev().find(|log| listing.size(FileName::Log(**log)) > 0);
     used.map_or(needed, |used| needed.min(*used))
@@ -68,11 +69,11 @@ impl Directory {
         self.retain_from(retention, Decree(u64::MAX))
     }
 
-    /// Deletes obsolete files. Call it after a new checkpoint is durable. The logs from `needed` on stay: a copied checkpoint
-    /// can be ahead of the execution.
+    /// Deletes obsolete files. Call this after a new checkpoint is durable. The log `needed` and all later logs are kept, because the
+    /// application may not yet have executed up to a copied checkpoint.
     ///
     /// # Errors
-    /// None: the files that could not be deleted or listed are returned [STOR-58] [HARD-362].
+    /// This function does not fail. It returns the files that could not be deleted or listed [STOR-58] [HARD-362].
     pub fn retain_from(&self, retention: Retention, needed: Decree) -> Vec<DeleteError> {
         self.retain_slowly(retention, needed, &mut || {})
     }
@@ -101,8 +102,8 @@ impl Directory {
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
         let needed = with_last_record(&listing, needed);
-        // The marker file of a copied checkpoint is deleted one clean-up after the logs before it, when their deletion is durable. The
-        // marker of the newest checkpoint stays, because it also records that the checkpoint has been in use [V7-48].
+        // Delete a copied checkpoint's marker file only if an earlier clean-up has durably deleted all logs before that checkpoint. Always
+        // keep the newest checkpoint's marker, because it also records that the checkpoint has been used [V7-48].
         let marks = listing.copy_marks().filter(|mark| {
             listing.logs.first().is_some_and(|log| log > mark) && listing.checkpoints.last() != Some(mark)
         });
@@ -150,15 +151,15 @@ impl Directory {
         log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
     }
 
-    /// Deletes the oldest files until the `wanted` bytes that a replica needs to start are free. Two intact checkpoints stay with their
-    /// logs, because the application may reject the newer one. Errors are ignored here, because they occur again during startup and are
-    /// reported then.
+    /// Frees disk space before startup, by deleting the oldest files until `wanted` bytes are free. Keeps two intact checkpoints and their
+    /// logs, because the application may reject the newer checkpoint. Ignores errors, because startup will hit and report the same errors.
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
         let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
         let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
         let is_usable = |decree: &Decree| {
             let open = || CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
-            // An earlier build of the service may be starting, and it refuses every state that was saved during an upgrade [V7-63].
+            // Do not count a checkpoint that was saved during an upgrade. The service may have been rolled back to an earlier build, which
+            // would refuse that checkpoint [V7-63].
             open().is_ok_and(|state| !beginning(state).starts_with(SAVED_BY))
                 && open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
         };

@@ -196,8 +196,8 @@ impl Drop for CheckpointRewrite {
     }
 }
 
-/// Writes `<dir>/<executed>.codex`: the checkpoint of a replica that has executed that decree in the configuration
-/// `number`. `fill` writes the state. The file gets its name when it is complete [STOR-71] [HARD-60].
+/// Creates the checkpoint `<dir>/<executed>.codex` with the configuration number `number`. `fill` writes the application state. The file
+/// gets its final name only when it is complete [STOR-71] [HARD-60].
 ///
 /// # Errors
 /// When members are missing or cannot be used, or the disk or `fill` fails. Then no file is created.
@@ -251,12 +251,12 @@ pub fn made_header(
     })
 }
 
-/// Whether the header comes from [`made_header`]. A replica never saves such a header, because its ballots are higher after a change of the
-/// members.
+/// Returns whether a tool created this header with [`made_header`]. Such a header has ballot 1 at the start of a configuration. A replica's
+/// own checkpoint always has a higher ballot after a membership change.
 pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     let (executed, ballot) = (header.executed, header.next_vote.ballot());
     let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
-    // Exclude decree 1, because an ordinary bootstrap also begins a configuration there.
+    // Exclude decree 1, because a normally bootstrapped set also starts a configuration at that decree.
     executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
 }
 
@@ -306,8 +306,8 @@ pub fn change_checkpoint(
     rewrite(disk, path, path, version, members, PendingChange::Keep)
 }
 
-/// Like [`change_checkpoint`], for the members of a new replica set. If the next vote is a reconfiguration, it gets
-/// the new members too; otherwise a replica that starts from the file would propose the old ones again.
+/// Like [`change_checkpoint`], but for a new replica set. If the checkpoint's next vote is a reconfiguration, the members in that vote are
+/// replaced too. Otherwise a replica that started from the file would propose the old members again.
 ///
 /// # Errors
 /// Like [`change_checkpoint`].
@@ -320,7 +320,7 @@ pub fn change_set(
     rewrite(disk, path, path, version, members, PendingChange::ToNewMembers)
 }
 
-/// What becomes of a next vote that is a reconfiguration.
+/// How a rewrite treats a pending reconfiguration in the checkpoint's header.
 #[derive(Clone, Copy)]
 pub(super) enum PendingChange {
     Keep,
@@ -329,7 +329,7 @@ pub(super) enum PendingChange {
     Drop,
 }
 
-/// Writes the checkpoint at `path` to `target`, with other members.
+/// Copies the checkpoint at `path` to `target`, replacing its member list with `members`.
 pub(super) fn rewrite(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -369,8 +369,8 @@ pub(super) fn rewrite(
     })
 }
 
-/// Records that the members in `header` are intended. Otherwise a starting replica could mistake them for a damaged copy of the members in
-/// another checkpoint [HARD-68].
+/// Writes a marker file if the member list in `header` differs from another checkpoint's list in exactly one bit. The marker tells a
+/// starting replica that the difference is intended, and is not damage [HARD-68].
 fn mark_intent(disk: &dyn Disk, directory: &Path, header: &CheckpointHeader) -> io::Result<()> {
     let open = |decree| CheckpointReader::open(disk, &directory.join(Listing::checkpoint_name(decree))).ok();
     let mut others = Listing::read(disk, directory)?.checkpoints.into_iter().filter_map(open);

@@ -1,6 +1,6 @@
-//! A state that the application keeps on its own disk. Its checkpoints hold only a *pointer*: the position that the state had reached
-//! durably. A restarting replica executes what follows the stored position, and a state that is older than the pointer is copied from a
-//! member.
+//! Supports applications that keep their state on disk themselves. Their checkpoints hold only a *pointer*: the log position up to which
+//! the state was durable. After a restart, the replica executes the entries after the state's own position. If the state is behind the
+//! pointer, the replica copies the state from another member.
 
 use std::fmt;
 use std::io::{self, Read, Seek, Write};
@@ -10,7 +10,8 @@ use crate::engine::Recovered;
 use crate::format::Lineage;
 use crate::types::{Ballot, Decree, Fork, SetId};
 
-/// The prefix of a pointer, which a checkpoint holds instead of a state on disk. The set's identity (or zeroes) and the decree follow.
+/// The first bytes of a checkpoint body that holds only the log position of a state on disk. They are followed by the set's identity (or
+/// zeroes) and the decree.
 const MAGIC: &[u8; 8] = b"RSLSTORE";
 const POINTER: usize = 8 + StoredPosition::SIZE;
 
@@ -34,7 +35,8 @@ impl StoredPosition {
     /// The size of an encoded position in bytes.
     pub const SIZE: usize = 24;
 
-    /// The position of a state whose load has begun and not ended. Unlike an empty state, nothing can be executed on it.
+    /// A special position that marks a partly loaded state. No request may be executed on such a state, so it must be distinguished from an
+    /// empty state.
     pub const LOADING: StoredPosition = StoredPosition { set: None, decree: Decree(u64::MAX) };
 
     /// Whether this position has the decree of [`LOADING`](Self::LOADING).
@@ -62,8 +64,8 @@ impl StoredPosition {
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
 
-    /// Writes this position as the body of the checkpoint of decree `at`. The written decree is capped at `at`, because a state that was
-    /// copied or has outlived a restart may be further ahead.
+    /// Writes this position as the body of the checkpoint for decree `at`. The written decree is capped at `at`, because the state may be
+    /// ahead of the checkpoint after a copy or a restart.
     ///
     /// # Errors
     /// When writing to `into` fails.
@@ -72,8 +74,8 @@ impl StoredPosition {
         into.write_all(&StoredPosition { decree: self.decree.min(at), ..*self }.encode())
     }
 
-    /// Reads the position that a checkpoint holds instead of a state on disk. `None` if the checkpoint holds a whole state, which the
-    /// caller can then read.
+    /// Returns the position in a checkpoint that only points to a state on disk. Returns `None` if the checkpoint holds the full state; the
+    /// caller can then still read that state.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -106,11 +108,11 @@ pub struct Mismatch {
 pub struct Provenance {
     /// The directory's set and that set's ancestors, if the set has an identity.
     pub lineage: Option<Lineage>,
-    /// No replica is known to have voted from the directory, as when a tool has just made it. So lost log entries cannot explain a state
-    /// that is ahead of the log.
+    /// True if no replica is known to have voted from this directory, for example because a tool has just created it. If the state is ahead
+    /// of the log in such a directory, the cause cannot be lost log entries.
     pub is_unused: bool,
-    /// The caller's list of members differs from the list that the replica has voted with. A checkpoint would make the caller's list
-    /// permanent.
+    /// Whether the member list given at startup differs from the list under which the replica has voted. Saving a checkpoint would make the
+    /// given list permanent.
     pub has_other_list: bool,
 }
 
@@ -136,14 +138,14 @@ impl Provenance {
     }
 }
 
-/// What a restarting replica does with a stored state.
+/// Decides how a restarting replica continues from the application's state on disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Resume {
     stored: StoredPosition,
     /// The set of the directory.
     set: Option<SetId>,
     is_foreign: bool,
-    /// The stored state cannot be resumed: it is older than the checkpoint, is half loaded, or may not come from this checkpoint.
+    /// Whether the stored state is unusable: it is older than the checkpoint, is partly loaded, or may be left over from before a restore.
     is_short: bool,
     /// Whether a checkpoint exists and holds the whole state, not just the position of a state on disk.
     is_whole: bool,
@@ -154,7 +156,7 @@ pub struct Resume {
 }
 
 impl Resume {
-    /// Like [`of`](Self::of), for a directory of the set `set` that is in use.
+    /// Like [`of`](Self::of), but assumes that the directory belongs to `set` and that a replica has already voted from it.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -181,8 +183,9 @@ impl Resume {
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
         let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // A stale state from before a restore can look valid, because its decree may lie within the new log. That log ends one decree after
-        // the backup, or at the restore point. The stale state may include requests of that decree which the restore left out.
+        // Distrust a state that may be left over from before a restore. Its decree can look valid, because the restored log reaches one
+        // decree past the backup, or up to the restore point. But the state may include requests of that last decree that the restore
+        // dropped.
         let is_nameless = stored.set.is_none() && directory.set().is_some();
         let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
         Ok(Resume {
@@ -208,7 +211,8 @@ impl Resume {
         self.is_short && !self.is_whole
     }
 
-    /// The last decree that the replay skips, because the application has already executed it or cannot execute it.
+    /// Returns the decree up to which the replay skips execution. The application has either executed those decrees already, or has no
+    /// usable state to execute them on.
     #[must_use]
     pub const fn skips_through(&self) -> Decree {
         if self.is_foreign || self.lacks_state() {

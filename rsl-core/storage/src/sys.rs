@@ -39,8 +39,8 @@ pub(super) fn write_some_at(file: &File, offset: u64, bytes: &[u8]) -> io::Resul
     std::os::windows::fs::FileExt::seek_write(file, bytes, offset)
 }
 
-/// Writes with direct I/O. False if the file system or the device does not allow that for these bytes, as with a device that has sectors of
-/// 4 KiB.
+/// Writes with direct I/O. Returns false if the file system or the device rejects direct I/O for this write, for example because the device
+/// has 4 KiB sectors.
 #[cfg(target_os = "linux")]
 pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<bool> {
     use std::cell::RefCell;

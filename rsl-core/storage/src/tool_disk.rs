@@ -1,8 +1,8 @@
 //! The file system as the operator's tools use it.
 //!
-//! Root may run a tool in a directory that another user can write, and that user can put a link in the place of any name at any moment. So
-//! each change goes through the open directory of its file, no link is followed to a file that is written or in the place of `Temp`, and
-//! whatever is new belongs to the owner of its directory.
+//! Root may run a tool in a directory that another user can write to. That user could replace any file with a symlink at any time. So every
+//! change is made through an open descriptor of the parent directory. Symlinks are not followed when a file is written or `Temp` is opened.
+//! New files and directories get the owner of their parent directory.
 
 use std::io;
 use std::path::Path;
@@ -14,9 +14,9 @@ use super::os::OsDisk;
 /// The disk of the operating system, with the guards that a tool needs under `sudo`. On Windows it is the same as [`OsDisk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToolDisk {
-    /// For the directory of a member that exists. A new file gets the permissions of its directory, so the member can use it.
+    /// Used to modify an existing member directory. New files inherit the directory's permissions, so that the member can use them.
     InPlace,
-    /// For a new copy of a state. Only its owner can open a new file.
+    /// Used to write a new copy of the application state. New files are accessible only to their owner.
     Private,
 }
 
@@ -154,8 +154,8 @@ mod guarded {
 
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         let (source, target) = (find(from)?, find(to)?);
-        // Replacing a file must not widen access to it. A new file with a second hard link is not the tool's own, so its permissions stay
-        // unchanged.
+        // Limit the new file's permissions to those of the file that it replaces. Skip this if the new file has a second hard link, because
+        // the tool did not create such a file.
         if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file)
             && let Ok(new) = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)
             && let Some(own) = new.metadata().ok().filter(|own| own.nlink() == 1)

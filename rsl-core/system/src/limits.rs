@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use crate::descriptors;
 
-/// The limit of open files is raised up to this. macOS reports no hard limit, but may refuse more than its `OPEN_MAX`, and the
-/// limit would then stay at 256.
+/// The value to which the open-file limit is raised. It is lower on macOS, which reports no hard limit but may reject values above
+/// `OPEN_MAX`. A rejected value would leave the limit at 256.
 #[cfg(unix)]
 const FILES_WANTED: u64 = if cfg!(target_os = "macos") { 10_240 } else { 1 << 16 };
 /// With a lower limit, a replica with a few peers, clients and logs may run out of descriptors.
@@ -121,9 +121,11 @@ pub const fn raise_open_files() {}
 #[cfg(unix)]
 const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
 
-/// Whether `socket` took one of the last descriptors, which are kept for logs, checkpoints and members. Those are the
-/// last quarter of the limit, but at most 256. Descriptors are also scarce while the spare ones in `RESERVE` cannot be opened. The
-/// system gives out the lowest free number, so a high number means that all lower ones are in use [HARD-103].
+/// Returns whether the process is running out of file descriptors, judging by the newly opened `socket` [HARD-103].
+///
+/// The system assigns the lowest free descriptor number, so a high number means that few descriptors are left. The top quarter of the
+/// limit, at most 256 descriptors, is kept for logs, checkpoints and connections to members. The result is true if `socket` is in that
+/// range, or if `RESERVE` cannot be refilled.
 #[cfg(unix)]
 pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);

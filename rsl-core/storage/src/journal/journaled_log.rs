@@ -12,7 +12,8 @@ use crate::format::ReadAt;
 /// of the records [HARD-63].
 pub(crate) struct JournaledLog {
     file: Arc<dyn DiskFile>,
-    /// Locked during a sync, so that no other sync succeeds before the failure is noted.
+    /// The error of the first failed sync. The mutex is held during each sync, so that no other sync can succeed before a failure is
+    /// recorded.
     failure: Mutex<Option<String>>,
 }
 

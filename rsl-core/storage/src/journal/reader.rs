@@ -24,8 +24,7 @@ const ATTEMPTS: usize = 3;
 /// Everything in a journal.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// The files of each process, oldest process first. The unused files form the first entry, as if a process without records had written
-    /// them.
+    /// The journal files, grouped by the process that wrote them, oldest process first. The first group holds the unused files.
     pub(super) processes: Vec<Process>,
     /// The number of the newest file; 0 without one.
     pub(super) newest: u64,
@@ -39,8 +38,8 @@ pub(super) struct Contents {
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) files: Vec<PathBuf>,
-    /// `runs` has the key of each replica run (from start to stop) with records in these files. `ended` has the keys that these files mark
-    /// as ended.
+    /// The keys of all records in these files. A key identifies one replica from its start to its stop. `ended` holds the keys that these
+    /// files mark as no longer needed.
     pub(super) runs: BTreeSet<JournalKey>,
     pub(super) ended: BTreeSet<JournalKey>,
 }
@@ -85,7 +84,8 @@ impl Contents {
         };
         let mut process = Process::default();
         for (path, file) in unused {
-            // This file looks unused. But the last file of a process is never recycled, so a block of such a file here means damage.
+            // This file looks unused. But the last journal file that a process wrote is never recycled. So if a block here carries the
+            // number of such a file, this file is damaged.
             if has_block_after(&*file, 0, ends_a_process)? {
                 return Err(damaged(&path, 0));
             }
@@ -111,10 +111,12 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Whether these contents cover the replica that wrote `mark`: the mark names the same journal, and no file newer than those read.
+    /// Returns whether this is the journal that `mark` refers to. The journal ids must match, and the journal must have reached the file
+    /// number in `mark`.
     pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
-        // A journal without an id stays empty until its first record, so its file numbers prove nothing. Accept it unless it was damaged.
+        // Without a journal id, file numbers cannot be compared, because such a journal stays empty until its first record. Accept the
+        // journal unless it was damaged.
         if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
     }
 
@@ -153,8 +155,8 @@ impl UsedFile {
                 }
             }
         }
-        // The last write may be incomplete. But if another block follows, the write was completed, perhaps just now: read it again before
-        // reporting damage.
+        // An incomplete block is damage only if another block follows it. Read the incomplete block again first, because a concurrent
+        // writer may just have finished it.
         if has_block_after(file, read.end, is_own)? && block_at(file, read.end, is_own)?.is_none() {
             return Err(damaged(&read.path, read.end));
         }

@@ -42,14 +42,14 @@ impl EarlierRuns {
         self.delete_unneeded(disk)
     }
 
-    /// Returns the keys of the replica runs that were recovered since the last call. Call [`leave`](super::Journal::leave) for each key,
-    /// because the current journal files may also contain records with that key.
+    /// Returns the keys whose records were recovered since the last call. The caller must pass each key to
+    /// [`leave`](super::Journal::leave), because the current journal files may also contain records with that key.
     pub fn take_recovered(&mut self) -> Vec<JournalKey> {
         std::mem::take(&mut self.recovered)
     }
 
-    /// Deletes the files of each earlier process, unless they hold records that a replica has yet to recover. Such records may stay for
-    /// ever, if the replica's directory was replaced.
+    /// Deletes the journal files of each earlier process whose records have all been recovered. If a replica's directory was replaced, its
+    /// records may never be recovered, and their files are then kept forever.
     fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let Contents { processes, runs, .. } = &mut self.contents;
         let is_needed = |process: &Process| process.runs.iter().any(|key| runs.contains_key(key));
@@ -65,8 +65,8 @@ impl EarlierRuns {
                 process.files.pop();
                 disk.sync_dir(&self.directory)?;
             }
-            // The deleted files said that the records with these keys are obsolete. The journal must say so again, because the remaining
-            // files still hold records with the same keys.
+            // The deleted files marked these keys as obsolete, but the remaining files still hold records with these keys. Queue the keys,
+            // so that the journal marks them as obsolete again.
             self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
         }
         Ok(())
@@ -88,7 +88,7 @@ pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// The journal that a path from [`journal_path_from`] names.
+/// Resolves a journal path against `directory`. This is the inverse of [`journal_path_from`].
 fn journal_at(directory: &Path, path: &str) -> PathBuf {
     let mut journal = PathBuf::new();
     for part in directory.join(path).components() {
@@ -121,8 +121,8 @@ pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option
     }
 }
 
-/// Whether the journal of a directory, or its `journal.dat`, is damaged. If there is no trace of the journal that the directory names, that
-/// does not count as damage: its disk may not be mounted.
+/// Returns whether the directory's journal or its `journal.dat` is damaged. A journal that is missing entirely does not count as damaged,
+/// because its disk may just not be mounted.
 pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     let lacks_files = || {
         let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
@@ -228,8 +228,10 @@ pub(crate) fn recover(
     earlier.map_or(Ok(()), |earlier| earlier.recovered(disk, key))
 }
 
-/// Writes journal entries to their log again, and returns the entries that do not fit the log. Bytes after the entries are kept. They come
-/// from another program that continued the log, or from an interrupted write, which the replica handles at startup as usual.
+/// Rewrites journal entries to `log`, stopping at a gap or a conflicting record. Returns the entries that were not written.
+///
+/// Any bytes after the entries are kept. Such bytes come from an interrupted write, or from another program that appended to the log. The
+/// replica handles them at startup as usual.
 fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
     let Some(first) = entries.first() else { return Ok(&[]) };
     let mut rest = entries;
@@ -244,8 +246,8 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     log.rewrite(first.offset).map(|()| rest)
 }
 
-/// Marks the directory as having lost data, whatever happens later to its logs and its progress file. The skipped entries may have been
-/// acknowledged, and the journal is about to drop them [HARD-398].
+/// Durably records a data loss if any journal entries were skipped. Those entries may have been acknowledged, and the journal is about to
+/// drop them. The loss stays recorded even if the logs or the progress file change later [HARD-398].
 fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
     if skipped.is_empty() {
         return Ok(());
@@ -265,7 +267,7 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     disk.sync_dir(directory)?;
     let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(progress.configuration)) };
     let promise = match read_promise(disk, directory) {
-        // With a damaged promise file, the replica either refuses to start or assumes the same loss that would be recorded here.
+        // A damaged promise file needs no update: at startup, the replica will either fail or assume that it has lost data.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
         known => known?.merge(lost),
     };

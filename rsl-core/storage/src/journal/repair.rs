@@ -1,8 +1,8 @@
-//! Handles damage in a journal or in `journal.dat`. First the journal's files are set aside. Then each member that needed them records that
-//! it must learn from the other members before it votes.
+//! Repairs damage in a journal or in `journal.dat`, in two steps. Step one renames the journal's files, so that they are no longer read.
+//! Step two runs for each member that used the journal, and records that the member must catch up before it votes.
 //!
-//! The two steps are separate calls, because one journal serves many replicas that start at different times. A member directory cannot
-//! be opened before the second step. The files that were set aside show that the journal was damaged, and not merely absent.
+//! The steps are separate calls, because the replicas that share a journal start at different times. A member's directory cannot be opened
+//! until step two has run for that member. The renamed files distinguish a damaged journal from a missing one.
 
 use std::io;
 use std::path::Path;
@@ -50,9 +50,11 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     Ok(Some(damage))
 }
 
-/// Lets a data directory start without its journal if the journal, or `journal.dat`, is damaged: marks the directory as one that may have
-/// lost anything, then sets `journal.dat` aside. Returns whether it did. It does nothing for a journal that is absent, or for a sole
-/// member, which has nobody to learn from. `given` are the members that the caller supplies at startup.
+/// Detaches a data directory from its journal if the journal or `journal.dat` is damaged, so that the replica can start. Records a possible
+/// data loss, and then sets `journal.dat` aside. Returns whether the directory was detached.
+///
+/// Does nothing if the journal is missing, or if the set has no other member to catch up from. `given` is the member list that the caller
+/// supplies at startup.
 ///
 /// # Errors
 /// When another replica uses the directory, or the disk fails.
@@ -75,7 +77,8 @@ pub fn give_up_damaged_journal(
     }
     // An earlier repair may have recorded this member's newest vote. Forget that vote, because the journal may have held newer votes.
     let mut progress = directory.progress().map_err(failed)?.without_newest();
-    // Record at least configuration 1. If the journal held the set's first votes, nothing else shows that the set has a history [HARD-395].
+    // Record a configuration number of at least 1, to show that the set is not new. The lost journal may have held the set's first votes,
+    // and so the only other evidence of that [HARD-395].
     let number = found.map_or(0, |found| found.number);
     progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;

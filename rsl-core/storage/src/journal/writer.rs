@@ -48,7 +48,7 @@ impl std::fmt::Debug for Journal {
     }
 }
 
-/// A journal file that is full. It can be used again when all its logs are synced.
+/// A full journal file. It can be reused once every log with records in the file has been synced.
 pub struct FullJournal {
     number: u64,
     file: Arc<dyn DiskFile>,
@@ -129,7 +129,7 @@ impl Journal {
         let number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 } + 1;
         let file = create(&*disk, directory, name, size)?;
         let end = write_notes(&*file, number, 0, &[FileNote::Size(file.size()?)])?;
-        // Old files are deleted only now, because at any time some file must record the journal's id and the newest file number.
+        // Delete old files only after the new file exists, so that the journal's id and newest file number are always on disk.
         let earlier = EarlierRuns::new(&*disk, directory, contents)?;
         let journal = Journal {
             file,
@@ -204,13 +204,13 @@ impl Journal {
         self.size += self.size;
     }
 
-    /// Whether the file is full. A file that has reached its size can still take a block.
+    /// Returns whether the current file has reached its size limit. The limit is soft: a full file still accepts a block.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.end >= self.size
     }
 
-    /// Continues with another file: a spare one, or a new one.
+    /// Switches to the next journal file, and returns the previous file. Reuses `spare` if it is given, and creates a file otherwise.
     ///
     /// # Errors
     /// When the disk fails. Then the journal keeps its current file.
@@ -221,8 +221,8 @@ impl Journal {
         self.commit()?;
         let next = match spare {
             Some(SpareJournal { file, .. }) => {
-                // Erase the old head first. The new first block may reach the disk without its beginning, and the old contents would then
-                // look damaged.
+                // Erase the header of the old first block before reusing the file. Otherwise a torn write could leave the old header in
+                // front of new data, and the file would look damaged.
                 file.write_at(0, &[0; HEAD])?;
                 file.sync()?;
                 file

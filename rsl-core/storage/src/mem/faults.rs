@@ -9,18 +9,18 @@ use super::{Content, MemDisk, State};
 
 /// Chooses what survives a power failure.
 pub trait PowerFailure {
-    /// How many of the unsynced changes of names survive, oldest first.
+    /// Returns how many unsynced file creations, renames and removals survive. The oldest ones are kept.
     fn kept_names(&mut self, unsynced: usize) -> usize;
 
-    /// How many of the unsynced bytes of a file survive, in the order of their writes.
+    /// Returns how many of a file's unsynced bytes survive. The bytes that were written first are kept.
     fn kept_bytes(&mut self, path: &Path, unsynced: usize) -> usize;
 
-    /// Stores what survives of a write over durable bytes at offset `at` of `file`. Any pages of the write may survive. `prefix` is the
-    /// write's share of [`kept_bytes`](Self::kept_bytes).
+    /// Applies the surviving part of an unsynced overwrite at offset `at` of `file`. Any subset of its pages may survive. `prefix` is the
+    /// number of bytes of this write that [`kept_bytes`](Self::kept_bytes) chose to keep.
     fn overwrite(&mut self, path: &Path, file: &mut [u8], at: usize, bytes: &[u8], prefix: usize);
 }
 
-/// Keeps no unsynced name, and the prefix of each file that a function chooses.
+/// A power failure that loses all unsynced directory changes. The function `F` chooses how many unsynced bytes of each file survive.
 struct Prefixes<F>(F);
 
 impl<F: FnMut(&Path, usize) -> usize> PowerFailure for Prefixes<F> {
@@ -68,8 +68,8 @@ impl State {
 }
 
 impl MemDisk {
-    /// The disk after a power failure. For each file with unsynced bytes, `keep` gets the number of these bytes and
-    /// returns how many survive. Names that were not synced are gone, and all locks are free.
+    /// Returns a copy of the disk as it would be after a power failure. `keep` receives each file's number of unsynced bytes, and returns
+    /// how many survive. Unsynced directory changes are lost, and all locks are released.
     #[must_use]
     pub fn after_power_failure(&self, keep: impl FnMut(&Path, usize) -> usize) -> MemDisk {
         let copy = self.fork();

@@ -21,7 +21,7 @@ pub struct Content {
     /// The number of changes at the start of `unsynced` that were lost in a failed sync.
     pub(super) lost: usize,
     pub(super) modified: Duration,
-    /// Every open handle has a clone.
+    /// A reference count of the file's open handles, each of which holds a clone of this `Arc`.
     pub(super) handles: Arc<()>,
 }
 

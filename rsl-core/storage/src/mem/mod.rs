@@ -1,7 +1,7 @@
 //! The file system in memory, for tests and the simulator. It loses what was not synced, tears writes, and fails on demand.
 //!
-//! It produces the failures that [`Disk`] allows. The death of a process alone loses nothing, but what it did not sync stays unsynced. A
-//! sync that fails loses what was not synced, but the cache still returns it until the power fails: later syncs do not bring it back.
+//! It simulates the failures that [`Disk`] allows. A process crash loses no data, but unsynced data stays unsynced. After a failed sync,
+//! the unsynced data stays readable until the next power failure, but later syncs do not make it durable.
 
 mod deleted;
 mod faults;
@@ -33,9 +33,9 @@ pub struct State {
     pub names: BTreeMap<PathBuf, usize>,
     /// The names on the device.
     pub durable_names: BTreeMap<PathBuf, usize>,
-    /// Files are never removed from this list, so that open handles stay usable.
+    /// The contents of all files. Entries are never removed, so that open handles stay usable.
     pub files: Vec<Content>,
-    /// The unsynced changes of each directory, with their places in the order of all changes.
+    /// The unsynced name changes in each directory. Each change has a sequence number that orders it across all directories.
     renames: BTreeMap<PathBuf, Vec<(u64, NameChange)>>,
     rename_count: u64,
     /// The unsynced renames of directories, each with the old and the new path.
@@ -44,10 +44,10 @@ pub struct State {
     /// The modification time that written files get, and the overrides that a test has set for single files.
     now: Duration,
     modified: BTreeMap<PathBuf, Duration>,
-    /// Handles and locks of an earlier epoch are dead.
+    /// The current epoch. Handles and locks from an earlier epoch are invalid.
     epoch: u64,
     changes: u64,
-    /// The number of further changes that succeed before they fail.
+    /// How many more changes to the disk will succeed. All later changes fail.
     fail_after: Option<u64>,
     /// The number of further changes that succeed before the power goes off.
     power: Option<u64>,
@@ -96,7 +96,7 @@ impl State {
         self.names.values().map(|&id| self.files[id].live.len() as u64).sum()
     }
 
-    /// Gives a directory and all below it another path. What was not synced in there stays unsynced.
+    /// Moves a directory and its contents to a new path. Unsynced changes in the directory stay unsynced.
     fn move_directory(&mut self, from: &Path, to: &Path) {
         let moved =
             |path: &PathBuf| path.strip_prefix(from).map_or_else(|_| path.clone(), |rest| to.join(rest));

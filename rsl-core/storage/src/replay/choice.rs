@@ -68,9 +68,10 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Asks the application to load its initial state. Existing services always return false although they have that state, and the legacy
-    /// library ignores the answer. This function ignores it too if `is_tolerated`. The caller passes false if the application is known to
-    /// hold a wrong state [DEC-5] [HARD-573].
+    /// Asks the application to load its initial state, and returns whether startup may continue.
+    ///
+    /// If `is_tolerated` is true, a refusal is ignored, as in the legacy library: existing services always return false here, although they
+    /// are in their initial state. Pass false if the application is known to hold a wrong state [DEC-5] [HARD-573].
     fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
         let loaded = target.load(None);
         if !loaded && is_tolerated {
@@ -105,7 +106,7 @@ impl Replay<'_> {
                 _ => Ok(()),
             };
         };
-        // If the caller names no members, other members have invited this replica, so it is not alone.
+        // A replica without initial members joined an existing set, so it has peers.
         let alone = self.settings.initial_members.as_ref().is_some_and(|members| members.nodes.len() == 1);
         match oldest {
             Some(Decree::ZERO) => Ok(()),
@@ -131,7 +132,7 @@ impl Replay<'_> {
         Some(RestoreError::new(path, RestoreReason::Refused { why: why.clone(), is_copy }))
     }
 
-    /// The error for a start that needs the damaged newest checkpoint.
+    /// Builds the error to report when the newest checkpoint is unusable and the replica cannot start without it.
     pub(super) fn irreplaceable(&self, without: String) -> RestoreError {
         if let Some(error) = self.refusal(|_| true, false) {
             return error;
@@ -159,8 +160,8 @@ impl Replay<'_> {
         Ok(reader)
     }
 
-    /// Compares the configuration number with the logs. If the checkpoint directly follows a reconfiguration, its
-    /// next vote does not contain the new number, but the log with the reconfiguration does.
+    /// Checks the checkpoint's configuration number against the logs. This is needed directly after a reconfiguration, when the next vote
+    /// in the header carries no number to compare with.
     fn check_number(&self, header: &CheckpointHeader) -> Result<(), CheckpointError> {
         let Some(configuration) = header.configuration.as_ref().filter(|_| is_placeholder(header)) else {
             return Ok(());

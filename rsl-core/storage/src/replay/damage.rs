@@ -1,5 +1,5 @@
-//! Damage that other members can repair. The usable history ends before the damage, and the replica votes only after it has learned the
-//! rest. This happens only if the owner of the replica allows it: like legacy, a start otherwise fails [STOR-30] [HARD-375].
+//! Handles log damage that other members can repair. The replay stops before the damage, and the replica does not vote until it has fetched
+//! the rest. The caller must enable this repair. Otherwise startup fails, as in the legacy library [STOR-30] [HARD-375].
 
 use super::records::Current;
 use super::{Replay, ScannedLog};
@@ -40,7 +40,7 @@ impl Replay<'_> {
         self.voting_configuration.members.nodes.len() > 1
     }
 
-    /// Ends the usable history at `offset` of a log, or returns the error again.
+    /// Stops the replay at the damage at `offset` in `log`. Returns `error` if other members cannot repair the damage.
     ///
     /// The rest of the log may contain any vote and promise, so the directory is marked as having lost data. The progress file keeps the
     /// facts gathered from the intact records after the damage [HARD-395].
@@ -60,7 +60,7 @@ impl Replay<'_> {
         }
         RareBranch::LogRepaired.reached();
         if !self.is_lost() {
-            // The newest intact vote marks the end of the history only if no other loss can hide a newer vote.
+            // Record the newest intact vote as this member's last vote, unless there are signs that a newer vote was lost too.
             let is_last = |newest: &Position| {
                 newest.decree >= self.progress.chosen && !self.lacks_newest_log() && self.relearn.is_none()
             };
@@ -89,9 +89,12 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether a complete last record with a wrong checksum counts as damaged, and so as possibly acknowledged. A page of zeroes shows an
-    /// interrupted write instead. Over preallocated zeroes, a write that stopped within the last page looks like damage. A replica with
-    /// peers then fetches the record again, to be safe. A sole member assumes an interrupted write, or it could never start.
+    /// Decides whether a complete last record with a wrong checksum is damage (true) or an interrupted write (false). A damaged record may
+    /// have been acknowledged.
+    ///
+    /// A record with an all-zero page is an interrupted write. In a log with preallocated zeroes, a write that stopped within its last page
+    /// cannot be told from damage. A replica with peers then assumes damage, and fetches the record again. A sole member assumes an
+    /// interrupted write, because it could never start otherwise.
     pub(super) fn is_damage<S: ReadAt + ?Sized>(
         &self,
         log: &Current<'_>,

@@ -9,9 +9,8 @@ use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Sets aside a log that has no votes and was started for a checkpoint that is now unusable. If earlier votes were appended to this
-    /// log, the checkpoint could never be used again. If the log stayed in place, it would be mistaken for the newest log [HARD-374]
-    /// [STOR-17].
+    /// Sets the newest log aside if it has no votes and directly follows an unusable checkpoint. Otherwise the replica would treat that log
+    /// as current and append earlier decrees to it. The checkpoint could then never be used again [HARD-374] [STOR-17].
     pub(super) fn leave_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
         while let [_, .., newest] = &self.logs[..]
             && newest.indexed.last().is_none()
@@ -25,8 +24,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Marks the unusable checkpoints that the shortened history does not reach. The replica may load one of them at a later start. Like a
-    /// copied checkpoint, it then lacks promises that are in the earlier logs [HARD-368].
+    /// Marks each unusable checkpoint beyond the replayed history as a copy. The replica may load such a checkpoint after a later restart.
+    /// Like a real copy, the checkpoint then lacks the promises in the earlier logs [HARD-368].
     pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
         let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
         self.unusable
@@ -36,7 +35,7 @@ impl Replay<'_> {
             .try_for_each(|decree| self.mark(directory, decree))
     }
 
-    /// Writes a marker file, which records that the checkpoint of `decree` was not produced by executing the earlier logs.
+    /// Marks the checkpoint of `decree` as a copy. The marker file means that the checkpoint was not produced from this directory's logs.
     pub(super) fn mark(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
         if self.is_marked(decree) {
             return Ok(());
@@ -49,8 +48,8 @@ impl Replay<'_> {
         self.listing.copy_marks().any(|at| at == decree)
     }
 
-    /// Handles missing votes before `found`. If an unusable checkpoint covers the gap, the history ends here;
-    /// otherwise the start fails [HARD-374] [HARD-375].
+    /// Handles a gap in the logs before the vote `found`. If an unusable checkpoint covers the missing decrees, the replay executes nothing
+    /// after the gap. Otherwise startup fails [HARD-374] [HARD-375].
     pub(super) fn gap(
         &mut self,
         current: &Current<'_>,
@@ -63,7 +62,8 @@ impl Replay<'_> {
         let covers =
             |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
         self.refusal(|at| covers(&&(at, Ballot::EMPTY)), true).map_or(Ok(()), Err)?;
-        // If this log directly follows an unusable checkpoint, take the checkpoint's promise, which covers all earlier promises.
+        // If this log directly follows an unusable checkpoint, adopt that checkpoint's promised ballot. It is at least as high as any
+        // earlier promise.
         if let Some(&(_, promised)) = self.unusable.iter().filter(covers).min()
             && !current.used
         {
@@ -86,8 +86,8 @@ impl Replay<'_> {
         Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }))
     }
 
-    /// Reads a record after the gap. It is used only as evidence of what the replica has promised and accepted. The records must be in the
-    /// same order as before the gap [HARD-375], unless another unusable checkpoint covers a second gap.
+    /// Reads a record that follows a gap in the logs. The record is not executed; it only shows what the replica has promised and accepted.
+    /// The usual ordering rules still apply [HARD-375]. A second gap is allowed only if another unusable checkpoint covers it.
     pub(super) fn record_after_gap(
         &mut self,
         current: &mut Current<'_>,

@@ -1,9 +1,8 @@
-//! Replays linked votes, which identify their predecessor. This includes votes whose link does not match the preceding vote in the log
-//! [V7-21].
+//! Replays linked votes. A linked vote carries a *link* that identifies the previous vote. This module also handles links that do not match
+//! the previous vote in the log [V7-21].
 //!
-//! Intact logs can have such a mismatch: the preceding vote was already chosen, so the replica did not fetch it when a later primary
-//! proposed it again. But the preceding votes may also come from a deposed primary. So the replay looks for signs of that before it
-//! executes them.
+//! A mismatch can be harmless: a new primary proposed an already chosen vote again, and this replica did not fetch the new copy. A mismatch
+//! can also mean that the previous votes came from a deposed primary. The replay checks for the second case before it executes those votes.
 
 use super::Replay;
 use super::records::Current;
@@ -58,14 +57,14 @@ impl Replay<'_> {
         })
     }
 
-    /// The vote that the replay holds for a decree that it has not executed.
+    /// Returns the accepted vote for `decree`, unless that decree is already executed.
     fn unexecuted(&self, decree: Decree) -> Option<&Vote> {
         let mut tail = self.unpassed.iter().chain([&self.accepted]).rev();
         tail.find(|own| own.decree() == decree).filter(|_| decree > self.executed)
     }
 
-    /// Finds a decree before `vote` for which the checkpoint or a later record has another proposal than the replay holds. If there is such
-    /// a decree, `vote` lies on a misplaced disk page or follows such a page.
+    /// Looks for a stale vote among the unexecuted votes before `vote`, and returns its decree. A vote is stale if the checkpoint or a
+    /// later record has a different proposal for the same decree. In that case `vote` is on a misplaced disk page, or follows one.
     fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
         let before = vote.decree().previous();
         let differs = |other: &Vote| {
@@ -96,15 +95,16 @@ impl Replay<'_> {
         Ok(None)
     }
 
-    /// Refuses a linked vote that may continue a copied checkpoint which this replay has not loaded. The decree numbers do not reveal such
-    /// a gap: the log can hold votes of a deposed primary up to the checkpoint, which were never chosen [V7-21].
+    /// Fails if the linked `vote` may follow a copied checkpoint that this replay has not loaded. The earlier votes in the log may then
+    /// come from a deposed primary, and may never have been chosen. Their decrees can still be consecutive, so no gap reveals this case
+    /// [V7-21].
     fn check_copies(&self, vote: &Vote) -> Result<(), RestoreReason> {
         let before = vote.decree().previous();
         let checkpoints = &self.listing.checkpoints;
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
         let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
-        // Earlier releases did not mark copied checkpoints. So any decree before the oldest checkpoint may have had a copy that is now
-        // deleted.
+        // Earlier releases did not mark copied checkpoints. So a copied checkpoint may have existed at any decree before the oldest
+        // remaining checkpoint.
         let has_skipped = self.ignores_checkpoints || !self.unusable.is_empty();
         let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
         adjacent.or(oldest).map_or(Ok(()), |needed| {
@@ -116,8 +116,8 @@ impl Replay<'_> {
         })
     }
 
-    /// The decree of the newest copied checkpoint, up to the loaded checkpoint. Up to that decree, the logs may hold linked votes that were
-    /// neither chosen nor replaced by a later record.
+    /// Returns the decree of the last checkpoint copied from another member, ignoring checkpoints newer than the loaded one. Up to that
+    /// decree, the logs may hold stale linked votes that were never chosen or replaced.
     pub(crate) fn last_copy(&self) -> Option<Decree> {
         let loaded = self.checkpoint.as_ref().filter(|_| self.last_chosen > Decree::ZERO)?;
         let marks = self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree);

@@ -7,11 +7,11 @@ use crate::outcome::Note;
 use crate::types::{Ballot, Decree, RareBranch};
 
 impl Replay<'_> {
-    /// Sets what the progress file says.
+    /// Passes the contents of the progress file to the replay.
     pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
         self.progress = progress;
         if !self.is_lost() {
-            // No data loss is recorded, so `newest` can only be left over from a finished repair.
+            // `newest` matters only during a repair. No data loss is recorded, so any value is left over from a finished repair.
             self.progress.newest = None;
         }
         self
@@ -22,8 +22,8 @@ impl Replay<'_> {
         self.relearn.and_then(Promise::lost_in).is_some()
     }
 
-    /// Ignores the progress file if its configuration is older than that of the loaded checkpoint. A tool may have made the checkpoint from
-    /// a state that is older than the recorded progress.
+    /// Ignores the progress file if it belongs to an older configuration than the loaded checkpoint. A tool may have created that
+    /// checkpoint from an older state, and the recorded progress then no longer applies.
     pub(super) fn drop_outdated_progress(&mut self) {
         let is_earlier = self.state_configuration.number > self.progress.configuration;
         if self.checkpoint.is_some() && is_earlier && !self.progress.is_damaged {
@@ -38,7 +38,8 @@ impl Replay<'_> {
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let (held, proved) = (self.accepted.decree(), self.progress.chosen);
-        // If `relearn` already covers the recorded progress, the missing logs are no new loss: the replica has set them aside itself.
+        // The replica may already know that it must fetch all decrees up to the recorded progress. It has then set the missing logs aside
+        // itself, so they are not a new loss.
         let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
         let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
             RareBranch::LogsMissing.reached();

@@ -25,10 +25,10 @@ pub(super) struct Current<'a> {
     pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
-    /// The end offset of the last vote that advanced the decree. Any later record may be a stale disk page that has overwritten a newer
-    /// vote.
+    /// The offset just after the last vote that raised the decree. Records after this offset may be stale disk pages that have overwritten
+    /// newer votes.
     pub(super) advanced_to: u64,
-    /// The votes so far.
+    /// The index of the votes read from this log so far.
     pub(super) indexed: IndexedLog,
     /// The highest ballot in this log's Vote and Prepare records so far.
     pub(super) highest_ballot: Ballot,
@@ -240,14 +240,14 @@ impl Replay<'_> {
             self.last_configuration =
                 record.header().configuration.saturating_add(matches!(record, Record::Decision(_)).into());
         }
-        // A linked vote for an executed decree replaces all unexecuted votes (`replaces`). It may also be the last executed vote, proposed
-        // again (`is_again`).
+        // Handle a linked vote whose decree is already executed. `replaces` means that it supersedes the pending, unexecuted votes.
+        // `is_again` means that it proposes the last executed decree again.
         let replaces =
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
             is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
-        // The votes that this vote replaces may be in an earlier log, which is not read when the replica starts from a copied checkpoint.
-        // After a repair, the replica's own checkpoint can be ahead of the log as well.
+        // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the checkpoint is ahead of the log,
+        // either because the checkpoint was copied or because the log was repaired.
         let may_be_ahead =
             self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
         self.has_replaced |=
@@ -306,7 +306,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// The accepted vote of a configuration that begins after `decree` [WIRE-92].
+    /// Returns the empty placeholder vote with which a new configuration starts after `decree` [WIRE-92].
     pub(super) fn placeholder(&self, decree: Decree) -> Result<Vote, EncodeError> {
         empty_vote(self.settings.version, self.settings.member, decree.next(), 0)
     }
@@ -367,7 +367,8 @@ impl Replay<'_> {
         self.state_version = vote.version();
         let save = target.execute(vote);
         if let Some(members) = vote.reconfiguration() {
-            // A replay from the first decree may not know the configuration number, because the checkpoint of the bootstrap is gone.
+            // Use the vote's configuration number if it is higher. A replay from the first decree may not know the number, because the
+            // bootstrap checkpoint is gone.
             let number = self.state_configuration.number.max(vote.header().configuration);
             self.state_configuration = Configuration {
                 number: number.saturating_add(1),

@@ -12,16 +12,16 @@ use crate::types::{Ballot, Decree, Position};
 #[derive(Debug, Default)]
 pub(super) struct Remains {
     pub(super) promised: Ballot,
-    /// `configuration` is the number of the last configuration. `members` is its member count, if these records contain its
-    /// reconfiguration.
+    /// `configuration` is the number of the last configuration seen. `members` is the size of that configuration, or `None` if these
+    /// records do not include its member list.
     pub(super) configuration: u32,
     pub(super) members: Option<usize>,
-    /// A decree that was chosen.
+    /// The highest decree that these records prove to be chosen.
     pub(super) chosen: Decree,
     /// The newest vote, if nothing is damaged after it.
     pub(super) newest: Option<Position>,
-    /// `highest` is the ballot and decree of the highest vote so far. `proposed` is the member count in the last vote read, if that vote is
-    /// a reconfiguration.
+    /// `highest` is the ballot and decree of the highest vote so far. If the last vote read is a reconfiguration, `proposed` is the number
+    /// of members that it proposes.
     highest: (Ballot, Decree),
     proposed: Option<usize>,
 }
@@ -40,8 +40,8 @@ impl Remains {
         let chosen = if vote.is_linked() { vote.chosen_before() } else { header.decree.previous() };
         self.chosen = self.chosen.max(chosen);
         self.proposed = vote.reconfiguration().map(|members| members.nodes.len());
-        // Only a vote above all earlier votes can be the newest. Any other vote may be a stale disk page that has overwritten the newest
-        // vote.
+        // Treat this vote as the newest only if it is higher than all earlier votes. Otherwise it may be a stale disk page that has
+        // overwritten the real newest vote.
         self.newest = ((header.ballot, header.decree) > self.highest).then(|| vote.position());
         self.highest = self.highest.max((header.ballot, header.decree));
     }

@@ -70,21 +70,19 @@ impl Replay<'_> {
 
     /// Searches for complete records after a damaged one.
     ///
-    /// A torn write leaves only a part of a single record. If complete records follow the first page of a bad record,
-    /// they were written and may have been acknowledged. The bad record is then damaged, not torn, whether its length
-    /// ends within the file or beyond it. The replay keeps what all these records prove, and the replica must learn
-    /// their votes again, as after a gap [HARD-374]. The header of the damaged record counts if it is plausible;
-    /// otherwise the record may have been a vote for the next decree.
+    /// A torn write affects only the last record. So if complete records follow the first page of a bad record, the bad record is damaged
+    /// and not torn, whatever its length field says. The later records may have been acknowledged. The replay keeps their ballots and
+    /// decrees, and the replica must fetch their votes again, as after a gap [HARD-374]. The damaged record's header is used if it is
+    /// plausible. Otherwise the record may have been a vote for the next decree.
     ///
     /// If more than the first page of the damaged record is unreadable, those pages may hide another record with any vote or promise. The
     /// directory is then marked as having lost data.
     ///
-    /// With preallocated zeroes each record is written alone, so the same holds there. However, the header itself may
-    /// be missing; the log is then unusable.
+    /// The same reasoning applies to a log with preallocated zeroes, because each record is written separately there. In such a log the
+    /// record's header may be missing too, which makes the log unusable.
     ///
-    /// The ballot of the damaged header counts even if it exceeds the ballots after it, because an apparent record
-    /// there may be part of a request in the damaged record. A ballot that is too high costs one election. A ballot
-    /// that is too low forgets a vote.
+    /// The damaged header's ballot is used even if the later records have lower ballots, because those records may really be request data
+    /// inside the damaged record. Overestimating the ballot only costs an election, whereas underestimating it loses a vote.
     fn find_records_after<S: ReadAt + ?Sized>(
         &mut self,
         log: &Current<'_>,
@@ -95,8 +93,7 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let path = log.path;
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
-        // The history reaches at least the last vote read and the loaded checkpoint. An unusable checkpoint may
-        // extend it.
+        // `reached` is the highest decree among the last vote read and the loaded checkpoint. `known` also counts the unusable checkpoints.
         let reached = accepted.decree.max(self.executed);
         let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
         let (mut last, mut promised) = (accepted, self.promised);
@@ -114,8 +111,8 @@ impl Replay<'_> {
             let known = *last;
             prove(id, position, last, promised);
             if is_linked && id == RecordId::Vote {
-                // The newest linked vote need not be the highest: the replica must learn up to both the highest decree and the highest
-                // ballot.
+                // With linked votes, the highest decree and the highest ballot may be in different records. The replica must catch up to
+                // both.
                 *last = Position::new(known.decree.max(position.decree), known.ballot.max(position.ballot));
             }
         };
@@ -131,7 +128,8 @@ impl Replay<'_> {
             // Each record takes at least one page, so the file offset limits how high the decree can be. An apparent record above that
             // limit is only data inside a request.
             let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
-            // The limit does not apply to a Prepare, which carries the candidate's decree. Linked votes may have a decree below `reached`.
+            // A Prepare is exempt from the upper limit, because it carries the candidate's decree. Linked votes are exempt from the lower
+            // limit, `reached`.
             let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
             if is_near && (position.decree >= reached || is_linked || log.has_links) {
                 found = Some(position);
@@ -172,9 +170,11 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Reads the promises in logs that are not replayed. They count for any decree [HARD-368]; other records of these
-    /// logs are ignored [STOR-63]. With `newest_only`, reads only the newest log that has a record: after a first
-    /// checkpoint, a legacy restart creates an empty log and never reads the previous one again [HARD-371].
+    /// Raises the promised ballot from logs that are not replayed. A promise applies to all decrees [HARD-368]. Everything else in these
+    /// logs is ignored [STOR-63].
+    ///
+    /// With `newest_only`, reads only the newest log that has a record. This covers a legacy replica that restarted after its first
+    /// checkpoint: it creates an empty log, and never reads the previous log again [HARD-371].
     pub(super) fn read_promises(&mut self, logs: &[Decree], newest_only: bool) -> Result<(), RestoreError> {
         let known = self.promised;
         for &name in logs.iter().rev() {
@@ -205,7 +205,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Checks the records after the damage in a log that repeats other logs. None of them may be new either [HARD-374].
+    /// Checks the rest of a damaged log that duplicates earlier logs. Fails if any record after the damage is not a duplicate [HARD-374].
     fn check_repeated_end<S: ReadAt + ?Sized>(
         &self,
         path: &Path,
@@ -224,8 +224,8 @@ impl Replay<'_> {
         result
     }
 
-    /// Checks a record of a log that begins with a vote of an earlier log. Like legacy, the replay skips records that
-    /// are already part of the state. A new record is an error.
+    /// Checks a record in a log that duplicates an earlier log. A record that is already part of the state is skipped, as in the legacy
+    /// library. A new record is an error.
     pub(super) fn repeated(&self, record: &Record) -> Result<(), RestoreReason> {
         let found = record.position();
         let is_known = match record {
@@ -240,7 +240,8 @@ impl Replay<'_> {
     }
 }
 
-/// Accounts for a record that cannot be replayed: raises `promised` to its ballot and, unless it is a Prepare, `last` to its position.
+/// Takes note of a record that cannot be replayed. Raises `promised` to the record's ballot. Also raises `last` to the record's position,
+/// unless the record is a Prepare.
 fn prove(id: RecordId, position: Position, last: &mut Position, promised: &mut Ballot) {
     *promised = (*promised).max(position.ballot);
     // The decree is compared first, because the ballot of a damaged header may be too high.

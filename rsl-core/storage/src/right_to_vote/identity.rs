@@ -63,7 +63,7 @@ impl Directory {
     }
 }
 
-/// Reads the identity file. Returns `None` when the file is missing, or names no directory yet.
+/// Reads the identity file. Returns `None` if the file is missing, or does not contain a directory id yet.
 ///
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) when the file is damaged.
@@ -106,7 +106,7 @@ pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
     Some(format!("its replica has {what} than a majority, in {place}, and has stopped (see {section})"))
 }
 
-/// Gives a directory that no replica uses the identity of a new set. It needs no lock and no `Temp`.
+/// Writes the identity file for a new set. The directory must not be in use. This function needs neither the directory's lock nor `Temp`.
 pub(crate) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Lineage) -> io::Result<()> {
     let scratch = directory.join(SCRATCH);
     match disk.remove(&scratch) {
@@ -139,15 +139,15 @@ fn read<T>(
     }
 }
 
-/// What a starting replica concludes from the identity file. The replica and the tools that predict a start call the same function. The
-/// text form tells an operator what follows and what to do.
+/// The state of the identity file at startup. The replica and the tools determine it with the same function. The `Display` text tells an
+/// operator the consequences and what to do.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum IdentityAtStart {
     /// The file is missing. The replica creates an identity for the directory and learns the identity of the set from the other members.
     Absent,
-    /// A tool has made the directory for a new set with this identity. At startup, the replica adds the member and an identity of the
-    /// directory.
+    /// A tool has created the directory for the new set with this id. At startup, the replica adds its member id and a directory id to the
+    /// file.
     NewSet(SetId),
     /// The file is valid and stays. The replica refuses to start if the file names another member, and warns if the file names another
     /// address.

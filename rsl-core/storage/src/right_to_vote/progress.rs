@@ -12,8 +12,8 @@ use crate::format::{PROGRESS_FILE, Progress, VOUCH_FILE};
 const MAX_PROGRESS_FILE: usize = 4096;
 
 impl Directory {
-    /// Notes how far the log reaches. Call it only when the log is durable up to there. The file itself is not synced: an older version is
-    /// still true, and a torn file does not indicate lost data.
+    /// Records in the progress file how far the log reaches. The log must already be durable up to that point. The progress file is not
+    /// synced, because a stale value is still a valid lower bound, and a torn file is not treated as data loss.
     ///
     /// # Errors
     /// When the disk fails.
@@ -99,14 +99,14 @@ fn checksum_in(file: &[u8]) -> &[u8] {
 pub(crate) enum LastWriter {
     /// A release that does not track the generations of directories [V7-46].
     Early,
-    /// A release that notes its highest ballot in the identity file [V7-48].
+    /// A release that, like this one, records the replica's highest ballot in the identity file [V7-48].
     This,
-    /// A release between `Early` and `This`, or the file does not show the release.
+    /// The release is between `Early` and `This`, or cannot be determined from the file.
     Unknown,
 }
 
-/// Finds out which release last wrote the progress file. The file ends with two copies of its checksum. Only releases that track directory
-/// generations update the first copy, and only releases that record the highest ballot update the second.
+/// Determines which release last wrote the progress file, from the two copies of the checksum at the end of the file. An `Early` release
+/// updates neither copy. Later releases update the first copy, and only `This` also updates the second.
 pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
     let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {

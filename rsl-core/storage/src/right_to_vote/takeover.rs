@@ -1,9 +1,11 @@
 //! Detects whether another program or an operator has changed a directory since this library last started there, and corrects the files
 //! that are now out of date [V7-48].
 //!
-//! Until a set uses pipelining, a replica notes each higher ballot in its identity file before it logs the ballot. So a log with a still
-//! higher ballot proves that another program has written it. This evidence can be missing, so nothing but the progress file depends on it:
-//! where a legacy program may run, the identity is provisional, and the other facts are bound to a checkpoint.
+//! Until a set uses pipelining, a replica records each new highest ballot in its identity file before it logs that ballot. A higher ballot
+//! in the log therefore proves that another program wrote the log.
+//!
+//! Another program may also run without raising the ballot, so only the progress file relies on this check. In a directory where a legacy
+//! program may run, the set's identity is provisional, and the other recorded facts are valid only for one specific checkpoint.
 
 use std::fmt;
 use std::io;
@@ -30,17 +32,18 @@ pub const SIGN_FILE: &str = "rsl.ours";
 /// See [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
-/// Why some of this library's files in a directory are out of date. The text form says what a starting replica does about it.
+/// A reason why this library's files in a directory are stale. The `Display` text says how a starting replica corrects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
     /// An earlier release has run here. It has kept the files up to date, except for the generation numbers of the member directories.
     EarlierRelease,
-    /// A legacy program has run. Its operator may have replaced the history, and the members may have agreed on another identity.
+    /// A legacy program has run in this directory. Meanwhile an operator may have replaced the history, and the members may have agreed on
+    /// a different set identity.
     Legacy,
     /// An operator has made this checkpoint, and no replica has started from it yet.
     MadeCheckpoint(Decree),
-    /// A legacy program may have run, and the newest checkpoint is not the one that the identity file was written for.
+    /// The newest checkpoint differs from the checkpoint recorded in the identity file, and a legacy program may have run here.
     OtherCheckpoint,
 }
 
@@ -89,8 +92,8 @@ impl Takeover {
         let is_continued = |made: &Decree| {
             listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
         };
-        // Exclude a restored directory, because a restored set must wait for all its members. Its checkpoint also has a tool-made header if
-        // it is the backup of a state on disk.
+        // Skip a directory that was restored from a backup, because a restored set must wait for all its members. The header alone cannot
+        // show this: the backup of a state on disk also looks like an operator's checkpoint.
         let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
         let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
         let is_whole = |made: &Decree| {
@@ -142,8 +145,8 @@ impl Takeover {
     }
 }
 
-/// Computes a fingerprint that distinguishes a checkpoint from another one of the same decree, by its size and both its ends. The ends hold
-/// its next vote, and the checksum of its last block. Returns 0 if there is no checkpoint, or it cannot be read.
+/// Returns a fingerprint that distinguishes checkpoints of the same decree, or 0 if the checkpoint is missing or unreadable. The
+/// fingerprint covers the file's size and its first and last bytes. Those bytes include the next vote and the checksum of the last block.
 #[must_use]
 pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree>) -> u64 {
     let read = |decree| -> io::Result<u64> {
@@ -164,14 +167,15 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
     decree.and_then(|decree| read(decree).ok()).unwrap_or(0)
 }
 
-/// Whether the newest log has a higher ballot than this library can have written there. Returns false if a file cannot be read.
+/// Returns whether the newest log contains a ballot above every ballot that this library has recorded. Another program must then have
+/// written the log. Returns false if a file cannot be read.
 fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
     let open = |name: FileName| disk.open(&dir.join(name.to_string()), OpenMode::Read).ok();
     let find = || {
         let record = read_record(disk, dir).ok()??;
         let mut own = record.past.highest_ballot?.max(read_promise(disk, dir).ok()?.promised.id);
         if let Some(newest) = listing.checkpoints.last() {
-            // A replica that starts from a copied checkpoint first logs the ballots of that checkpoint.
+            // Also allow the ballots in a copied checkpoint, because a replica logs them when it starts from that checkpoint.
             let file = open(FileName::Checkpoint(*newest))?;
             let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
             if header.member != record.identity.member {
@@ -191,8 +195,8 @@ fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
     find().is_some()
 }
 
-/// The decree of the newest checkpoint, if a tool has made it and it has no copy mark. A replica adds that mark when it first sees the
-/// checkpoint, so the checkpoint is reported only once.
+/// Returns the decree of the newest checkpoint if a tool created that checkpoint and no replica has seen it yet. A replica marks such a
+/// checkpoint as a copy on first sight, so it is reported only once.
 fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> io::Result<Option<Decree>> {
     let Some(&decree) = listing.checkpoints.last().filter(|decree| !listing.has(&copy_mark(**decree))) else {
         return Ok(None);
@@ -230,8 +234,8 @@ impl Directory {
             match takeover {
                 Takeover::EarlierRelease | Takeover::OtherCheckpoint => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
-                // Without recorded progress, the checkpoint may be just the initial state of a wiped member. Do not vouch for that member:
-                // it must ask the others as usual.
+                // Do not vouch for a member without recorded progress. Its disk may have been wiped, and the checkpoint may be just its
+                // initial state. Such a member must ask the other members as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }

@@ -67,7 +67,8 @@ impl BackupFile<'_> {
         })
     }
 
-    /// `write` fills the new file and syncs it.
+    /// Writes a temporary file, verifies it, and renames it to the backup's path. `write` must fill and sync the file. Returns the decree
+    /// of the backup.
     fn replace(&self, write: impl FnOnce(&dyn DiskFile, &Path) -> io::Result<()>) -> io::Result<Decree> {
         let temporary = parent(self.path).join(format!("rsl-backup-{:016x}.tmp", self.random));
         let file = self.disk.open(&temporary, OpenMode::Create)?;

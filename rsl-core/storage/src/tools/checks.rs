@@ -59,8 +59,8 @@ pub fn shortfall(disk: &Arc<dyn Disk>, dir: &Path, usable: Usable<'_>) -> io::Re
     Ok(plan.notes.into_iter().find(|note| matches!(note, Note::Shortfall { .. } | Note::LogsMissing { .. })))
 }
 
-/// Returns why a directory cannot restore a replica's history: either the error that a starting replica would report, or that it holds no
-/// history.
+/// Returns the reason, if any, why a replica could not restore its history from `dir`. Either startup would fail, or the directory has no
+/// logs and no checkpoints.
 #[must_use]
 pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String> {
     match (IdentityAtStart::read(disk, dir), &plan.outcome) {

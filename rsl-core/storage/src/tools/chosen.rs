@@ -14,7 +14,7 @@ use crate::{
     SaveAnswer,
 };
 
-/// Where [`read_chosen`] has ended.
+/// Describes where and why [`read_chosen`] stopped reading.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ChosenEnd {
@@ -39,7 +39,8 @@ pub fn read_chosen(
     limit: Decree,
     each: &mut dyn FnMut(&Vote),
 ) -> ChosenEnd {
-    // The files do not say whether their replica writes over zeroes. That decides only what a torn last record may look like.
+    // Assume that the log was preallocated with zeroes, because the files do not record this. The setting only affects how a torn last
+    // record is recognized.
     let settings = RestoreSettings {
         zeroes_ahead: Preallocation::ZEROES,
         ..settings(MemberId::EMPTY, ProtocolVersion::V6)

@@ -29,7 +29,7 @@ pub enum Until {
 /// higher-level crate.
 #[derive(Clone, Copy, Debug)]
 pub struct Timekeeping {
-    /// The time of a saved state, which is 0 if it keeps none. `None` for another kind of service.
+    /// Reads the timestamp from a saved state. Returns 0 if the state has no timestamp, and `None` if the service is not a `Replicated`.
     pub of_state: fn(&mut dyn Read) -> Option<u64>,
     /// Computes the time of a vote's batch from the time of the previous batch.
     pub after: fn(u64, &Vote) -> u64,
@@ -43,9 +43,9 @@ pub struct Timekeeping {
 pub(super) struct LogsAfter {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
-    /// The backup has the state after this decree.
+    /// The last decree that the backup includes.
     pub(super) backup: Decree,
-    /// The time of the backup's state. `None` unless the service is a `Replicated`.
+    /// The timestamp stored in the backup, or `None` if the service is not a `Replicated`.
     pub(super) time: Option<u64>,
     pub(super) timekeeping: Timekeeping,
 }
@@ -64,10 +64,10 @@ pub(super) struct Cut {
 const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
 
 impl LogsAfter {
-    /// Calls `keep` with each decree before the cut and its requests. A change of the members has no requests.
+    /// Calls `keep` with each decree to restore and that decree's requests. A membership change has no requests.
     ///
     /// # Errors
-    /// The reason why the logs do not lead from the backup to the cut. The requests passed to `keep` must not be used then.
+    /// When the logs do not cover all decrees from the backup to `until`. The caller must then discard the requests passed to `keep`.
     pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
         let limit = self.last_needed(until)?;
         let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
@@ -88,8 +88,8 @@ impl LogsAfter {
             {
                 cut.position = at;
                 requests.truncate(at.index as usize);
-                // Preserve the time of the batch. It may come from a request that is left out, and the other requests were applied at that
-                // time.
+                // Append a request that carries only the batch's timestamp. The remaining requests were applied with that timestamp, but it
+                // may have come from a request that was just dropped.
                 requests.extend((time > 0).then(|| (self.timekeeping.alarm)(time)));
             }
             if let Some(members) = vote.reconfiguration() {
@@ -112,7 +112,7 @@ impl LogsAfter {
         }
     }
 
-    /// The last decree that has to be read, as far as that is known beforehand.
+    /// Returns the last decree to read for `until`, or the maximum decree if the end is not known in advance.
     fn last_needed(&self, until: Until) -> Result<Decree, String> {
         let is_before = matches!(until, Until::Position(at) if at.decree <= self.backup);
         if is_before || self.time.is_some_and(|time| excludes(until, time)) {
@@ -148,7 +148,8 @@ impl LogsAfter {
         )
     }
 
-    /// Fails unless the logs were read to their end and reach the backup. Only the operator may give up requests, by naming a cut.
+    /// Fails if the logs could not be read to their end, or if they end before the backup. Requests may be dropped only if the operator
+    /// explicitly gives a restore point.
     fn require_whole(&self, end: &ChosenEnd) -> Result<(), String> {
         match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
             (Some(problem), _) => Err(format!(
@@ -166,7 +167,7 @@ impl LogsAfter {
     }
 }
 
-/// Whether a batch of this time is left out.
+/// Returns whether `until` excludes a batch with the timestamp `time` from the restore.
 fn excludes(until: Until, time: u64) -> bool {
     matches!(until, Until::Time(cut) if Duration::from_micros(time) >= cut.duration_since(UNIX_EPOCH).unwrap_or_default())
 }

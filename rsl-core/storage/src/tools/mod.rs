@@ -1,7 +1,7 @@
 //! The logic and the file operations of the operator's tools, on any [`Disk`]. The command line adds arguments, output, randomness and the
 //! time.
 //!
-//! If the power fails within a tool, each of its results is complete, or another run of the tool completes it.
+//! If a power failure interrupts a tool, each of its outputs is either complete, or can be completed by running the tool again.
 
 mod backup;
 mod checks;

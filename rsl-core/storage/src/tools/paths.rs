@@ -6,7 +6,7 @@ use crate::format::{FileName, IDENTITY_FILE, LOCK_FILE, PAGE, TEMP_DIRECTORY, VO
 use crate::types::MemberId;
 use crate::{CheckpointReader, DirEntry, DirectoryError, Disk, data_directory};
 
-/// The endings of the files that a replica or a journal reads, writes or deletes in its directory.
+/// The extensions of the files that a replica or a journal reads, writes or deletes in its directory.
 const ENDINGS: [&str; 15] = [
     "codex",
     "copied",
@@ -43,8 +43,8 @@ pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, Direct
     data_directory(into, member, true)
 }
 
-/// Whether `path` is a file of a replica, of a journal or of a store beside a member directory, or has a name that a replica would take for
-/// its own. An earlier backup among those files does not count.
+/// Returns whether writing to `path` could harm a replica. That is the case if the file belongs to a replica, a journal or an application's
+/// store, or if replicas reserve its name. An earlier backup in the same directory may be overwritten.
 pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return false };
     let name = name.to_string_lossy().to_lowercase();

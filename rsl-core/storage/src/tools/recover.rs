@@ -13,7 +13,7 @@ use crate::{Directory, Disk, Preallocation, Survivor, difference, read_lineage, 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not start.
 ///
 /// # Errors
-/// When the directory cannot be judged. It may be the most up to date, so no other may be chosen instead.
+/// When the directory cannot be examined. The caller must not fall back to another directory, because this one may hold the newest entries.
 pub fn examine_survivor(
     disk: &Arc<dyn Disk>,
     path: &Path,

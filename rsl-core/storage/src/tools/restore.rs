@@ -36,7 +36,7 @@ pub enum BackupError {
     /// The backup is damaged, or the members cannot be used.
     #[error(transparent)]
     Rewrite(#[from] RewriteError),
-    /// The logs do not lead from the backup to the cut.
+    /// The logs cannot be replayed from the backup up to the restore point.
     #[error("{}: {reason}", path.display())]
     Logs {
         /// The directory of the logs.

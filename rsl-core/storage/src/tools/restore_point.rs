@@ -1,8 +1,8 @@
-//! `rsl restore --logs`: makes the directory of a member of a new set from a backup and the logs after it.
+//! `rsl restore --logs`: creates a member directory for a new set from a backup and the logs that follow the backup.
 //!
-//! A tool cannot execute the application. So the directory gets the backup as its checkpoint, and a new log: the chosen requests up to the
-//! cut at their old positions, and then a decided change to the new members. The change shows that the last of these decrees is chosen, and
-//! begins a configuration in which nobody has voted.
+//! A tool cannot run the application, so the backup becomes the directory's checkpoint and the later requests go into a new log. That log
+//! holds the chosen requests up to the restore point (the *cut*), at their original positions. It ends with a committed change to the new
+//! members. This change proves that the last restored decree is chosen, and starts a configuration in which no member has voted yet.
 
 use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
@@ -31,20 +31,20 @@ use crate::{
 /// The number of bytes of the log that are written at a time.
 const PIECE: usize = 1 << 20;
 
-/// A backup, and the logs that lead from it to a cut. All directories that are made from it have the same history, also while the
-/// logs grow.
+/// A backup, together with the logs from the backup up to the point to restore. All directories created from one `RestorePoint` get the
+/// same history, even if the source logs are still growing.
 pub struct RestorePoint {
     /// The backup file stays open, because a newer backup may take its name.
     backup: Arc<dyn DiskFile>,
     backup_path: PathBuf,
     header: CheckpointHeader,
     logs: LogsAfter,
-    /// The identity file beside the logs.
+    /// The contents of the identity file in the source logs' directory.
     source: Option<DirectoryRecord>,
     cut: Cut,
     /// The commands before the cut that the old set has skipped.
     repairs: Repairs,
-    /// The requests of the decree after the backup, unless the cut is before that decree.
+    /// The requests of the first decree after the backup, or `None` if that decree is not restored.
     first: Option<Vec<Bytes>>,
     /// The checksums of the state, and of the requests that are kept.
     state: u64,
@@ -67,10 +67,10 @@ pub struct NewMember<'a> {
 }
 
 impl RestorePoint {
-    /// Finds the cut in `dir`, which is the data directory of a member or a copy of it. Only reads.
+    /// Finds the position in the logs at which the restore ends. `dir` is a member's data directory, or a copy of one. No file is modified.
     ///
     /// # Errors
-    /// When the backup is damaged, or the logs do not lead from it to the cut.
+    /// When the backup is damaged, or the logs cannot be replayed from the backup up to `until`.
     pub fn find(
         disk: &Arc<dyn Disk>,
         backup: &Path,
@@ -101,8 +101,8 @@ impl RestorePoint {
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
         let (backup_path, requests) = (backup.to_owned(), sum.value());
         let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
-        // Also search the logs, to their end, for skipped commands. An archive may lack the repairs file, and the entry that skips a
-        // command may come after the restore point.
+        // Also collect the skipped commands from the logs, because an archive may lack the repairs file. Read the logs to their end,
+        // because the entry that skips a command may come after the restore point.
         if time.is_some() {
             read_chosen(disk, dir, header.executed, Decree(u64::MAX), &mut |vote| {
                 repairs.add_skips(&(timekeeping.skips)(vote));
@@ -125,7 +125,7 @@ impl RestorePoint {
         })
     }
 
-    /// The backup has the state after this decree.
+    /// Returns the last decree that the backup includes.
     #[must_use]
     pub const fn backup_decree(&self) -> Decree {
         self.header.executed
@@ -137,20 +137,20 @@ impl RestorePoint {
         self.cut.position
     }
 
-    /// The number of requests at the end of the logs that are left out, although no cut was asked for. The logs do not prove that they
-    /// are chosen, but they may have been acknowledged.
+    /// Returns how many requests at the end of the logs are dropped only because the logs do not prove that they were chosen. These
+    /// requests may still have been acknowledged.
     #[must_use]
     pub const fn unproved_requests(&self) -> u64 {
         self.cut.unproved
     }
 
-    /// The set that has written the logs, if their directory says so.
+    /// Returns the identity of the set that wrote the logs, if the source directory records it.
     #[must_use]
     pub fn source_set(&self) -> Option<SetId> {
         self.source.as_ref()?.identity.claim.settled
     }
 
-    /// These members, with the cookie that the application had at the cut.
+    /// Builds a member set from `nodes` and the configuration cookie that was current at the restore point.
     #[must_use]
     pub fn members(&self, nodes: Vec<Node>) -> MemberSet {
         match self.cut.cookie.clone() {
@@ -159,8 +159,10 @@ impl RestorePoint {
         }
     }
 
-    /// Makes the data directory `own`, and returns the identity of the new set. After a power failure the directory is complete, or has
-    /// no identity and no history, or no replica starts on it. In the last two cases the call can be repeated.
+    /// Creates the data directory `own`, and returns the identity of the new set.
+    ///
+    /// If a power failure leaves the directory incomplete, the call can be repeated. An incomplete directory is harmless: either it has no
+    /// identity and no history yet, or a replica refuses to start from it.
     ///
     /// # Errors
     /// When the directory has files already, the members cannot be used, the logs have changed, or the disk fails.
@@ -170,7 +172,7 @@ impl RestorePoint {
         let node = member.members.get(member.id).ok_or_else(stranger)?;
         let mut header = changed_header(&self.header, None, member.members.clone())?;
         let votes = NewVotes::after(&header);
-        // The next vote of the checkpoint is the first vote of the new log.
+        // The checkpoint's header must store the first vote of the new log as its next vote.
         let first = match self.first.clone() {
             Some(requests) => votes.with_requests(header.executed.next(), requests),
             None => votes.change(header.executed.next(), member.members),
@@ -183,8 +185,9 @@ impl RestorePoint {
         if !self.is_free(own, &unfinished).map_err(failed(own))? {
             return Err(BackupError::NotEmpty(own.to_owned()));
         }
-        // Each step is durable before the next begins. If the restore is repeated, the temporary checkpoint shows that the files may be
-        // overwritten. The log is written before the identity file: with a log, no replica starts until the checkpoint has its final name.
+        // Each step is durable before the next begins. The temporary checkpoint comes first, because it tells a repeated restore that the
+        // files may be overwritten. The log comes before the identity file, because the log keeps a replica from starting until the
+        // checkpoint has its final name.
         self.write_state(header, &unfinished)
             .and_then(|()| disk.sync_dir(own))
             .map_err(failed(&unfinished))?;
@@ -214,7 +217,7 @@ impl RestorePoint {
         SetId::derived(self.state, checksum_of_ids(&bytes, &member.members.nodes))
     }
 
-    /// Whether `own` is empty, or has only what an interrupted restore has left.
+    /// Returns whether the directory `own` is empty, or holds only files left by an interrupted restore.
     fn is_free(&self, own: &Path, unfinished: &Path) -> io::Result<bool> {
         let listing = Listing::read(&*self.logs.disk, own)?;
         let has_begun = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name))
@@ -296,7 +299,8 @@ fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
     }
 }
 
-/// The header of all votes of a new log. They have one ballot and no links, so each vote shows that the previous vote is chosen [STOR-60].
+/// The header template for the votes of a restored log. The votes are unlinked and share one ballot, so each vote proves that the previous
+/// vote was chosen [STOR-60].
 struct NewVotes(Header);
 
 impl NewVotes {
@@ -305,7 +309,7 @@ impl NewVotes {
         // The order of the members may differ between the machines.
         let ids = configuration.members.nodes.iter().map(|node| node.id);
         let owner = ids.min_by(|one, other| one.as_bytes().cmp(other.as_bytes())).unwrap_or(MemberId::EMPTY);
-        // A starting replica would mistake a checkpoint with ballot 1 for one that an operator has made [V7-48].
+        // Add 2 so that the ballot is never 1. A starting replica takes ballot 1 as a sign that an operator created the checkpoint [V7-48].
         let ballot = Ballot::new(checkpoint.next_vote.ballot().id.saturating_add(2), owner);
         NewVotes(Header::new(checkpoint.version, owner, Decree::ZERO, configuration.number, ballot))
     }

@@ -61,7 +61,7 @@ pub fn order_skip(
         Some(unfinished) => {
             return refused(format!("this member has ended in {unfinished}, not at position {position}"));
         }
-        // The log cannot show that the command was never applied: a member may even answer a command before its own log has it.
+        // Refuse, even if the command is not in this member's log. A member may apply and answer a command before logging it.
         None => {
             return refused(format!(
                 "this member has not ended at position {position}, so it may have applied the command \

@@ -191,8 +191,8 @@ impl Inbox {
 struct Hosted {
     client: Box<dyn Client>,
     wakes_at: Option<Instant>,
-    /// The time of the client's entry in `timers`, which is `wakes_at` or earlier. The entry stays when `wakes_at` is postponed, because a
-    /// busy client postpones it thousands of times before the timer expires.
+    /// The deadline registered for this client in `timers`. It may be earlier than `wakes_at`. A busy client postpones `wakes_at` thousands
+    /// of times before the timer fires, so the timer is not updated each time.
     timer: Option<Instant>,
 }
 

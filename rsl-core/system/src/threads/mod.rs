@@ -32,8 +32,8 @@ pub fn become_loop_thread() {
     IS_LOOP.set(true);
 }
 
-/// Runs `body` as if this were not a loop thread. Another thread must be able to take over the loop meanwhile, so that
-/// `body` may wait for that loop.
+/// Runs `body` with this thread's loop-thread flag cleared, so that `body` may wait for the replica's loop. The caller must ensure that
+/// another thread can run the loop in the meantime.
 pub fn beside_loop<T>(body: impl FnOnce() -> T) -> T {
     let was_loop = IS_LOOP.replace(false);
     let result = body();

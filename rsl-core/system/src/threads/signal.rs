@@ -1,4 +1,4 @@
-//! Wakes whoever takes work from a queue.
+//! Wakes the consumers of a work queue.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,7 +8,7 @@ use parking_lot::{Condvar, MutexGuard};
 
 use super::Task;
 
-/// What a queue gives to whoever takes work from it.
+/// The result of asking a queue for its next piece of work.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next<T> {
     /// Some work.
@@ -19,8 +19,8 @@ pub enum Next<T> {
     End,
 }
 
-/// Wakes whoever takes work from a queue: either the queue's own threads, which wait here, or tasks of the
-/// [`Workers`](super::Workers), which return while there is no work.
+/// Wakes the consumers of a work queue. The consumers are either dedicated threads or [`Workers`](super::Workers) tasks. A thread blocks on
+/// this signal while the queue is empty, whereas a task returns and is scheduled again.
 #[derive(Debug, Default)]
 pub struct Signal {
     changed: Condvar,
@@ -30,7 +30,7 @@ pub struct Signal {
 }
 
 impl Signal {
-    /// These tasks take the work from now on, in place of threads.
+    /// Makes `tasks` the consumers of the queue, instead of dedicated threads.
     pub fn attach(&self, tasks: Vec<Arc<Task>>) {
         assert!(self.tasks.set(tasks).is_ok(), "a queue gets its tasks once");
         self.notify_all();
@@ -49,7 +49,8 @@ impl Signal {
     /// Wakes one thread or task.
     pub fn notify_one(&self) {
         match self.tasks.get() {
-            // Wake the first task that is not running. Each running task that is tried before it checks the queue once more.
+            // Wake the tasks in order, and stop at the first task that was not running. A task that is woken while running checks the queue
+            // once more.
             Some(tasks) => {
                 tasks.iter().any(Task::wake);
             }
@@ -84,7 +85,7 @@ impl Signal {
         is_thread
     }
 
-    /// Like [`wait`](Self::wait), but until `at` at most.
+    /// Like [`wait`](Self::wait), but with the deadline `at`.
     pub fn wait_until<T>(&self, queue: &mut MutexGuard<'_, T>, at: Instant) -> bool {
         match self.tasks.get() {
             Some(tasks) => {

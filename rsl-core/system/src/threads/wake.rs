@@ -29,8 +29,8 @@ pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
     }
 }
 
-/// Runs `body`, which gives work to other threads, and wakes them afterwards: a thread that is woken for the first piece of
-/// work often sleeps again before the second one comes.
+/// Runs `body`, and defers the wake-ups of other threads until `body` returns. This saves wake-ups: a thread that is woken for the first
+/// job often goes back to sleep before the second job is queued.
 pub fn wake_together(body: impl FnOnce()) {
     /// A guard that performs the postponed wake-ups when it is dropped, even during a panic.
     struct Woken;

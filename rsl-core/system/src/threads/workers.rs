@@ -14,8 +14,8 @@ use super::{Sleeper, Threads, catch_panic, wake};
 
 /// If no thread has taken waiting work for this long, all threads count as blocked, and more threads start.
 const SPAWN_DELAY: Duration = Duration::from_millis(10);
-/// If work has waited this long, another thread starts, because the running callbacks may be blocked. With more than [`MANY`] threads this
-/// rule is off, because the delay then comes from a lack of processor time.
+/// Another thread is started when a job has been queued for this long, because the running callbacks may be blocked. This does not apply
+/// above [`MANY`] threads, where the delay comes from a lack of CPU time.
 const SLOW: Duration = Duration::from_millis(100);
 const MANY: usize = 16;
 /// If this many jobs remain in the queue after a thread has taken one, that thread wakes another thread.
@@ -101,8 +101,8 @@ impl Workers {
         Workers::create(threads, name, usual, false)
     }
 
-    /// Threads whose work calls applications. Many callbacks may block at once on a lock that they share. So the number
-    /// of threads doubles while all are blocked, until every callback has a thread.
+    /// Creates a thread pool for application callbacks. Many callbacks may block on a shared lock at once. So the pool doubles in size
+    /// while all its threads are blocked, until every callback has a thread.
     pub fn for_callbacks(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
         Workers::create(threads, name, usual, true)
     }
