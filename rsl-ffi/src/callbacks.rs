@@ -30,8 +30,8 @@ pub struct rsl_cookie_sink {
 /// The library resolves host names itself; resolve_node is not called.
 pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 
-/// What the application implements. Copied when a machine is created. Every callback gets the ctx of the machine first,
-/// must return normally, and may call the machine's request and query functions.
+/// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's ctx
+/// as its first argument, must return normally, and may call the machine's request and query functions.
 ///
 /// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
 /// and shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by
@@ -74,9 +74,9 @@ pub struct rsl_callbacks {
     /// Returns the cookie of an aborted request. A replicated request may still be executed, but without its cookie. The callback
     /// has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
     pub abort_request: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
-    /// Runs with shared access. Writes the state. Return 0 to decline; no checkpoint is then saved until
-    /// rsl_machine_allow_save_state. The writer belongs to the library. If the writer fails, as it does when the receiver of the
-    /// state goes away, return 1: then only this save fails. Mandatory.
+    /// Runs with shared access. Writes the state to the writer, which belongs to the library. Return 0 to decline, which suspends
+    /// checkpoints until rsl_machine_allow_save_state. If a write fails, for example because the receiver has disconnected, still return 1,
+    /// so that only this save fails. Mandatory.
     pub try_save_state: Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer) -> i32>,
     /// Runs with shared access. A checkpoint of the state after seq is durable in file.
     pub state_saved: Option<unsafe extern "C" fn(ctx: *mut c_void, seq: u64, file: *const std::ffi::c_char)>,
@@ -218,8 +218,8 @@ impl StateMachine for Machine {
         // SAFETY: only a replica that starts or runs asks for the position, and the application still takes callbacks.
         let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
-        // Report a position only if the application has really answered, because the library may delete the log before that
-        // position.
+        // Discard the position if the application failed or was released during the call. A wrong position is dangerous, because the
+        // library may delete the log up to it.
         match position.filter(|_| answers()) {
             Some(position) => Ok(Some(position)),
             None => Err(io::Error::other("the application has failed or is gone")),
@@ -320,7 +320,7 @@ impl StateMachine for Machine {
     }
 
     fn reload_in_place(&self) -> bool {
-        // The exit policy is not asked if the machine is being unloaded by a caller that keeps the process alive.
+        // Skip the exit policy if the machine is being unloaded with `keep_process` set, because the process will not exit anyway.
         let keep_process = matches!(self.life(), Life::Running { keep_process: true, .. });
         !keep_process && exit_policy().ask(self.handle(), RSL_EXIT_REASON_SHUTDOWN, 0) != 0
     }
@@ -363,7 +363,7 @@ unsafe impl Send for AppThreads {}
 // SAFETY: as above.
 unsafe impl Sync for AppThreads {}
 
-/// The body of a thread, behind the pointer that the application hands to `thread_main`.
+/// The closure that a thread runs. The application passes a pointer to it to `thread_main`.
 type Body = Box<dyn FnOnce() + Send>;
 
 unsafe extern "C" fn thread_main(arg: *mut c_void) -> u32 {

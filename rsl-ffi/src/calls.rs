@@ -85,9 +85,9 @@ pub unsafe extern "C" fn rsl_machine_forward(
     })
 }
 
-/// Submits a fast read that needs the state of decree max_seen or later; without a timeout it is refused rather than made
-/// to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
-/// abort_request.
+/// Submits a fast read that needs the state of decree max_seen or later. If that decree is not executed yet and timeout_ms is 0, the read
+/// is rejected at once. This function runs no callback, and copies the bytes. After RSL_OK, the cookie comes back in exactly one call of
+/// execute_fast_read or abort_request.
 ///
 /// Errors: RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
 /// RSL_E_STATE, RSL_E_TOO_LARGE.
@@ -158,8 +158,8 @@ pub unsafe extern "C" fn rsl_machine_change_configuration(
     })
 }
 
-/// Copies a checkpoint from a peer that has one at least as new, on a new thread. After RSL_OK there is exactly one
-/// state_copied with this cookie.
+/// Starts a thread that copies a checkpoint from a peer. The peer's checkpoint must be at least as new as the local one. After RSL_OK,
+/// state_copied is called exactly once with this cookie.
 ///
 /// Errors: RSL_SHUTTING_DOWN, RSL_E_STATE.
 ///

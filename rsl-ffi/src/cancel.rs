@@ -42,14 +42,15 @@ pub(crate) fn is_cancelled() -> bool {
     CALL.get() == Call::Cancelled
 }
 
-/// Abandons a restore at once. Only frames of the library are unwound, and the files stay as after a crash at this point.
+/// Aborts a restore at once by unwinding. Only the library's stack frames are unwound. The files are left as if the process had crashed.
 pub(crate) fn leave() -> ! {
     resume_unwind(Box::new(Left));
 }
 
-/// For a callback that cannot continue, such as one that has caught an exception: cancels the rsl_machine_initialize, rsl_machine_replay*,
-/// rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases what it
-/// holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
+/// Cancels the library call that is running the current callback on this thread. Use it in a callback that cannot continue, for example
+/// after an exception. It applies to rsl_machine_initialize, rsl_machine_replay*, rsl_machine_copy_state and unloading. The cancelled call
+/// runs no further callback of the machine, releases its resources, and returns RSL_E_CALLBACK. A cancelled unload does not end the
+/// process. reason may be any value, and is returned by rsl_take_cancel_reason.
 ///
 /// Errors: RSL_E_STATE when this thread is in no such call, or the call has already been cancelled.
 #[unsafe(no_mangle)]

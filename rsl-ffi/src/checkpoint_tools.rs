@@ -38,9 +38,9 @@ fn refused(error: &RewriteError) -> Fail {
     Fail::new(code, error.to_string())
 }
 
-/// Writes `<dir>/<last_seq>.codex`, the checkpoint of a replica that has executed last_seq > 0 in the configuration
-/// configuration_number. Members are ignored in versions 1 and 2, and may be NULL there. Calls save once, on this thread. The file appears
-/// when it is complete.
+/// Writes the checkpoint `<dir>/<last_seq>.codex`. last_seq is the last executed decree, and must be above 0. configuration_number is the
+/// configuration at that decree. In protocol versions 1 and 2, the members are ignored and may be NULL. The function calls save once, on
+/// this thread. The file appears only when it is complete.
 ///
 /// Errors: RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
 ///
@@ -76,8 +76,8 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
     })
 }
 
-/// Replaces the members in a checkpoint file; its state stays. version_or_0: 0 keeps the protocol version, which must be at least 3; 3 and
-/// 4 set it. The file is replaced only when the new file is complete.
+/// Replaces the members in a checkpoint file, and keeps the application's state. Pass 3 or 4 as version_or_0 to set the file's protocol
+/// version. Pass 0 to keep the current version, which must be at least 3. The file is replaced only when the new file is complete.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
 ///
@@ -98,7 +98,7 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
             4 => Some(ProtocolVersion::V4),
             other => return Err(Fail::argument(format!("version_or_0: {other}"))),
         };
-        // The caller may have read the cookie from this file, so the cookie may still record a requested change of the members.
+        // Remove any pending membership change from the configuration cookie, which the caller may have copied from this file.
         let members = members.without_wish().unwrap_or(members);
         change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
     })
@@ -108,7 +108,7 @@ fn disk() -> Arc<dyn Disk> {
     Arc::new(OsDisk)
 }
 
-/// The members in a checkpoint file, with their cookie. Release the set with rsl_member_set_free.
+/// Reads the members and the configuration cookie from a checkpoint file. Release the result with rsl_member_set_free.
 ///
 /// Errors: RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for a checkpoint older than version 3.
 ///
@@ -131,9 +131,10 @@ pub unsafe extern "C" fn rsl_checkpoint_get_members(
     })
 }
 
-/// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at. ERROR_INVALID_PARAMETER
-/// for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when the buffer has only the
-/// beginning of the path.
+/// Copies the path of the highest-numbered checkpoint in dir into buffer. The file's content is not checked.
+///
+/// Errors: ERROR_INVALID_PARAMETER for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND, and
+/// ERROR_INSUFFICIENT_BUFFER if the path was truncated.
 ///
 /// # Safety
 /// `dir` is a string; `buffer` is valid for `cap` bytes.

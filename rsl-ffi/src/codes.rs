@@ -14,7 +14,7 @@ pub const RSL_FAST_READ_STALE: rsl_status = 1;
 pub const RSL_NOT_PRIMARY: rsl_status = 2;
 /// The replica is draining its requests, or is shutting down.
 pub const RSL_SHUTTING_DOWN: rsl_status = 3;
-/// A primary of an earlier bootstrap has been seen.
+/// The set is already bootstrapped: this replica has seen a primary from an earlier bootstrap.
 pub const RSL_ALREADY_BOOTSTRAPPED: rsl_status = 4;
 /// The bootstrap did not produce a primary in time, or cannot succeed.
 pub const RSL_BOOTSTRAP_FAILED: rsl_status = 5;

@@ -88,7 +88,7 @@ pub(crate) unsafe fn members(view: &rsl_member_view) -> Result<MemberSet, Fail> 
     // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let cookie =
         unsafe { bytes(view.cookie, view.cookie_len as usize) }.map_err(|fail| fail.about("cookie"))?;
-    // One byte or node above the limit is enough for the set to be refused, so the rest is not copied.
+    // Copy at most one byte or node beyond each limit. That is enough for the later validation to reject an oversized set.
     let cookie = &cookie[..cookie.len().min(MAX_MEMBER_SET_COOKIE + 1)];
     let nodes = nodes.iter().take(usize::from(u16::MAX) + 1).map(node).collect::<Result<_, _>>()?;
     Ok(MemberSet { nodes, cookie: Bytes::copy_from_slice(cookie) })

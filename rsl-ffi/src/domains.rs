@@ -12,8 +12,8 @@ use crate::machine::rsl_machine;
 use crate::process::ExitPolicy;
 use crate::types::{rsl_exit_policy, rsl_notify_fn};
 
-/// How long the removal of a notify function waits for notifications in progress. The wait is limited, because such a
-/// notification may itself be the caller, or may wait for the caller.
+/// How long `rsl_remove_notify` waits for running notify callbacks. An unlimited wait could deadlock, because such a callback may be the
+/// caller, or may be waiting for the caller.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The exit policy of each machine, by the address of the machine's handle. The code that consults a policy knows only that
@@ -42,8 +42,8 @@ pub(crate) fn notifying() -> (RwLockReadGuard<'static, ()>, rsl_notify_fn) {
     (NOTIFYING.read_recursive(), THREAD_NOTIFY.get())
 }
 
-/// Sets the exit policy that is asked before the library ends the process for this machine. It overrides the policy of rsl_set_exit_policy,
-/// and NULL removes the override. A failed assertion belongs to no machine. The struct is copied.
+/// Sets the exit policy for this machine, which the library consults before the machine ends the process. It overrides rsl_set_exit_policy,
+/// and NULL removes the override. Failed assertions always use the process-wide policy. The struct is copied.
 ///
 /// # Safety
 /// `machine` is a handle; `policy_or_null` as for rsl_set_exit_policy.

@@ -43,7 +43,7 @@ fn attend(machine: &Machine, reason: StopReason) {
         Life::Idle | Life::Starting | Life::Ending => true,
     };
     match reason {
-        // Callbacks are turned off and the process is to continue, so there is nothing to report.
+        // Callbacks are disabled and the process keeps running, so there is nothing to report.
         _ if machine.is_muted() && keep_process => {}
         StopReason::Unloaded => {
             tracing::info!("the replica was unloaded");
@@ -51,7 +51,7 @@ fn attend(machine: &Machine, reason: StopReason) {
                 orderly_exit(machine.handle());
             }
         }
-        // The exit policy was asked before the replica ended [CABI-26].
+        // Do not consult the exit policy again, because that was already done before the replica stopped [CABI-26].
         StopReason::CheckpointCopied | StopReason::Relinquished => {
             tracing::info!(?reason, "the replica has ended and must be started again");
             if !keep_process {
@@ -183,8 +183,8 @@ fn destroy(machine: &Machine) {
     }
 }
 
-/// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. If the machine is running,
-/// it is stopped without ending the process; the call waits up to a second for that. NULL is allowed.
+/// Releases a machine without starting any further callback, not even shut_down. Use it when ctx is about to become invalid, as in a
+/// destructor. A running machine is stopped without ending the process, and the call waits up to a second for it to stop. NULL is allowed.
 ///
 /// # Safety
 /// `machine` is NULL or a handle that nobody uses any more.
@@ -198,7 +198,7 @@ pub unsafe extern "C" fn rsl_machine_abandon(machine: *mut rsl_machine) {
 
 fn abandon(machine: &Machine) {
     machine.muted.store(true, Ordering::SeqCst);
-    // A service may delete its machine in `shut_down`. The shutdown that has begun then continues unchanged.
+    // A service may delete its machine from inside `shut_down`. In that case, let the shutdown in progress continue unchanged.
     if !machine.shuts_down.load(Ordering::SeqCst) {
         machine.keep_process();
         machine.with(Replica::begin_unload);

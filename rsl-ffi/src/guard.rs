@@ -48,10 +48,11 @@ pub(crate) fn last_error() -> String {
     LAST_ERROR.try_with(|text| text.borrow().clone()).unwrap_or_default()
 }
 
-/// Guards the body of an exported function: converts its pointers with the functions of this module, and lets no panic
-/// out. `guard!(status, [machine = handle(machine), text = text(path)] { ... })`; the body is that of a function which
-/// returns `Result<(), Fail>` (`status`), or `Result<T, Fail>` with the value to return instead of an error. `caught` is like
-/// `status`, but a panic becomes an error and does not end the process.
+/// Wraps the body of an exported function. The macro converts the pointer arguments with this module's functions, and catches panics. For
+/// example: `guard!(status, [machine = handle(machine), text = text(path)] { ... })`.
+///
+/// With `status` as the first argument, the body returns `Result<(), Fail>`, and a panic ends the process. With `caught`, a panic becomes
+/// an error instead. Any other first argument is the value to return on failure, and the body then returns `Result<T, Fail>`.
 macro_rules! guard {
     (status, $($rest:tt)*) => { guard!(@with status, $($rest)*) };
     (caught, $($rest:tt)*) => { guard!(@with caught, $($rest)*) };
@@ -91,7 +92,8 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
         Ok(()) => RSL_OK,
         Err(fail) => {
             let code = fail.code;
-            // Two positive codes also set the last error, because nothing else tells the caller why a start has failed or a read is stale.
+            // Record the error text for negative codes, and also for two positive codes. The caller has no other way to find out why a
+            // start has failed or why a read is stale.
             if code < 0 || code == RSL_INVALID_PARAMETER || code == crate::RSL_FAST_READ_STALE {
                 remember(fail);
             }
@@ -115,8 +117,7 @@ pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> 
 }
 
 fn remember(fail: Fail) {
-    // The thread-local text is already destroyed if a destructor of the application calls while its thread or the
-    // process ends.
+    // `LAST_ERROR` may already be destroyed, if the application calls the library from a destructor during thread or process exit.
     let _ = LAST_ERROR.try_with(|text| *text.borrow_mut() = fail.text);
 }
 
@@ -174,7 +175,7 @@ pub(crate) unsafe fn borrow<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
     unsafe { pointer.as_ref() }.ok_or_else(|| Fail::argument("is NULL"))
 }
 
-/// A struct that the call changes, or an error for NULL.
+/// Mutably borrows the caller's struct. Fails for NULL.
 ///
 /// # Safety
 /// `pointer` is NULL or valid during `'a`, and nothing else uses it meanwhile.
@@ -193,7 +194,7 @@ pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
     unsafe { borrow(pointer) }
 }
 
-/// A handle that is changed by the call.
+/// Mutably borrows a handle. Fails for NULL.
 ///
 /// # Safety
 /// `pointer` is NULL or a handle that lives during `'a` and is used by one thread at a time.
@@ -212,7 +213,7 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char) -> Result<&'a str, Fail> {
     unsafe { text_or_null(pointer) }?.ok_or_else(|| Fail::argument("is NULL"))
 }
 
-/// A string that may be NULL, and that the exported function validates itself. Bytes that are not UTF-8 become U+FFFD.
+/// Reads a C string, or returns `None` for NULL. Invalid UTF-8 is replaced with U+FFFD, so the caller must validate the text itself.
 ///
 /// # Safety
 /// As [`text`].
@@ -224,7 +225,7 @@ pub(crate) unsafe fn any_text_or_null<'a>(pointer: *const c_char) -> Result<Opti
     Ok(Some(unsafe { CStr::from_ptr(pointer) }.to_string_lossy()))
 }
 
-/// A string that may be missing.
+/// Borrows a C string, or returns `None` for NULL. Fails if the string is not UTF-8.
 ///
 /// # Safety
 /// As [`text`].
@@ -283,7 +284,7 @@ pub(crate) unsafe fn buffer<'a, T>(pointer: *mut T, len: usize) -> Result<&'a mu
     Ok(unsafe { std::slice::from_raw_parts_mut(pointer, len) })
 }
 
-/// An out-parameter, or an error for NULL.
+/// Wraps an out-parameter. Fails for NULL.
 ///
 /// # Safety
 /// `pointer` is NULL or valid for writing until the result is dropped.
@@ -291,7 +292,7 @@ pub(crate) unsafe fn out<T>(pointer: *mut T) -> Result<Out<T>, Fail> {
     if pointer.is_null() { Err(Fail::argument("is NULL")) } else { Ok(Out(pointer)) }
 }
 
-/// An out-parameter that may be missing.
+/// Wraps an optional out-parameter. Returns `None` for NULL.
 ///
 /// # Safety
 /// As [`out`].

@@ -58,8 +58,8 @@ pub(crate) fn lasting(text: &str) -> &'static CStr {
     TEXTS.lock().keep(&c_text(text))
 }
 
-/// A title that is valid as long as the process lives, and the text that goes with it. When a source line has had too
-/// many different titles, its further titles move into the text [API-113].
+/// Returns the entry's title as a static string, together with the entry's text. If one source line has produced too many distinct titles,
+/// a placeholder title is returned, and the real title is moved into the text [API-113].
 pub(crate) fn title_and_text(entry: &Entry) -> (&'static CStr, Cow<'_, str>) {
     TEXTS.lock().title_and_text(entry)
 }

@@ -271,7 +271,7 @@ fn replay(
     let machine = &Arc::clone(machine);
     let _starting = Starting::begin(machine, "replay")?;
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    // If the replay fails, the replica that `attach` has stored remains, so the caller can still query how far the replay got.
+    // After a failed replay, the machine keeps the replica from `attach`, so that the caller can query how far the replay got.
     let replayed = cancellable(|| Ok(run(&application)))?;
     replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
         tracing::error!(%error, "the directory cannot be replayed");
@@ -285,8 +285,8 @@ fn replay(
     })
 }
 
-/// 1 while the machine runs: from the end of a successful rsl_machine_initialize until it has ended. 0 once the library
-/// ends the process.
+/// Returns 1 from the end of a successful rsl_machine_initialize until the machine has stopped. Returns 0 otherwise, and also while the
+/// library is ending the process.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -296,8 +296,8 @@ pub unsafe extern "C" fn rsl_machine_is_running(machine: *const rsl_machine) -> 
     })
 }
 
-/// Adopts a first member set, sends it to the members and waits for the first primary. Waits up to
-/// timeout_sec, at least a second; after a timeout the set stays adopted.
+/// Adopts the initial member set, sends it to the members, and waits until a primary is elected. The timeout is timeout_sec, but at least
+/// one second. The machine keeps the member set even after a timeout.
 ///
 /// Errors: RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
 ///

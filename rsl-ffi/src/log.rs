@@ -68,8 +68,8 @@ enum Sink {
     Nowhere,
     /// To the application's callback, in place of log files [CABI-29].
     Callback(rsl_log_fn, Context),
-    /// Entries go to files. The number is the lowest level that is written for the log area RSL. For other areas, the lowest level
-    /// is `LEVEL_STATUS` [API-111].
+    /// Entries are written to files. The `i32` is the minimum level for the log area RSL. All other areas use `LEVEL_STATUS` as their
+    /// minimum [API-111].
     Files(LogThread<Line>, i32),
 }
 
@@ -86,10 +86,10 @@ static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
 /// replace the sink.
 static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
-/// No sink takes entries.
+/// Whether the current sink is `Sink::Nowhere`, which discards all entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
-/// Whether any interface other than `Replicated` has been used. While this is false, the process-wide log gets only the warnings
-/// that go to no replica's own log.
+/// Whether the process has used any interface other than `Replicated`. Until then, the process-wide log receives only warnings, and only if
+/// no replica's own log receives them.
 static HAS_USERS: AtomicBool = AtomicBool::new(false);
 /// Whether warnings, errors and alerts also go to the application's notify function [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
@@ -201,7 +201,7 @@ pub(crate) fn notify_warnings(yes: bool) {
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// `texts` returns the title and the message. It runs only if somebody listens.
+/// Calls the application's notify function, if there is one. `texts` builds the title and the message, and is called only in that case.
 fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, Option<CString>)) {
     let (_notifying, of_thread) = crate::domains::notifying();
     let (notify, context) = *NOTIFY.read();
@@ -311,7 +311,7 @@ thread_local! {
     static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 
-/// The most detailed level that any log takes.
+/// Returns the most verbose level that is enabled in any diagnostic log.
 fn wanted_level() -> LevelFilter {
     let of_process = match (SILENT.load(Ordering::Relaxed), NOTIFIES_WARNINGS.load(Ordering::Relaxed)) {
         (false, _) if HAS_USERS.load(Ordering::Relaxed) => LevelFilter::DEBUG,
@@ -360,8 +360,7 @@ impl Subscriber for Entries {
         let span = ENTERED.get()[0];
         let has_users = HAS_USERS.load(Ordering::Relaxed);
         let number = u32::try_from(span ^ OWN_LOG).ok();
-        // An entry that belongs to no replica must appear somewhere. If only `Replicated` is in use, it goes to the
-        // oldest replica's log.
+        // If the process uses only `Replicated`, entries without a replica go to the oldest replica's log, so that they are not lost.
         let own_log = (number.is_some() || !has_users).then(|| replica_logs::find(number)).flatten();
         let least =
             own_log.as_ref().map_or(if has_users { Level::DEBUG } else { Level::WARN }, |log| log.level());

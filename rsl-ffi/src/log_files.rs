@@ -19,7 +19,7 @@ const MAX_FILE: u64 = 10 << 20;
 const KEPT: usize = 10;
 /// How long an entry may wait in memory.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
-/// How long entries are still appended to a full file after a new file could not be created.
+/// The delay before retrying to create a new log file. Meanwhile, entries are appended to the full file.
 const RETRY_FILE: Duration = Duration::from_secs(1);
 /// The maximum size of the `Name="Value"` pairs in an entry, in bytes. `MAX_ENTRY` limits the whole entry.
 const MAX_TEXT: usize = 1023;
@@ -43,7 +43,8 @@ pub(crate) struct LogFiles {
 }
 
 impl LogFiles {
-    /// Continues the newest file if it is short enough. A full disk is no error: a file is created when there is space again.
+    /// Opens the newest log file for appending, or starts a new file if that one is full. A full disk is not an error: the file is created
+    /// once there is space again.
     pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<LogFiles> {
         let directory = path.as_ref().join("Logs");
         unless_full(fs::create_dir_all(&directory))?;
@@ -88,7 +89,7 @@ impl LogFiles {
         }
     }
 
-    /// Buffers an entry, and writes the buffer when it is due. An entry that stays in the buffer is not lost yet.
+    /// Appends an entry to the buffer, and flushes the buffer if that is due. A buffered entry does not count as lost if the flush fails.
     fn append(&mut self, line: &Line) -> io::Result<()> {
         let file = self.file.as_mut().ok_or(io::ErrorKind::StorageFull)?;
         if self.lost > 0 {
@@ -190,7 +191,7 @@ fn numbers(directory: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// An entry as it is written.
+/// A formatted log entry that is ready to be written.
 pub(crate) struct Line {
     text: String,
     /// Whether this line, and all lines before it, are written at once.

@@ -28,7 +28,7 @@ unsafe impl Send for Context {}
 // SAFETY: as above.
 unsafe impl Sync for Context {}
 
-/// What the handle, the replica's threads and the list of machines share.
+/// The state of a machine. It is shared by the machine's handle, the replica's threads and the global list of machines.
 pub(crate) struct Machine {
     pub(crate) table: rsl_callbacks,
     pub(crate) ctx: Context,
@@ -41,7 +41,7 @@ pub(crate) struct Machine {
     pub(crate) has_fast_defaults: AtomicBool,
     /// The function that makes a state on disk durable. `None` for a state in memory.
     pub(crate) store: Mutex<Option<Store>>,
-    /// The replica, from the start of `initialize` on; lock-free to read [CABI-31].
+    /// The machine's replica, which is set early in `initialize`. Reading it takes no lock [CABI-31].
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
     pub(crate) changed: Condvar,

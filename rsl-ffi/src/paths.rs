@@ -1,4 +1,4 @@
-//! Paths as services write them: with backslashes on every system, and outside Windows in any encoding.
+//! Converts paths from the application. They may contain backslashes on any platform, and may have any encoding except on Windows.
 
 use std::ffi::{CStr, CString, c_char};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub(crate) unsafe fn string<'a>(pointer: *const c_char) -> Result<&'a [u8], Fail
     Ok(unsafe { CStr::from_ptr(pointer) }.to_bytes())
 }
 
-/// A path.
+/// Converts a C string to a path.
 ///
 /// # Safety
 /// As [`string`].
@@ -59,8 +59,8 @@ pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf
     from_bytes(&formatted)
 }
 
-/// Converts a path. A backslash is treated as a separator, except in the leading part of the path that exists with literal
-/// backslashes. Without that exception, a replica with a backslash in its directory name would start empty in another directory.
+/// Converts a path, and treats backslashes as separators. If a prefix of the path exists on disk with literal backslashes, that prefix is
+/// kept unchanged. Otherwise, a replica with a backslash in its directory name would start empty in another directory.
 #[cfg(unix)]
 #[expect(clippy::unnecessary_wraps, reason = "it can fail on Windows")]
 fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
@@ -81,7 +81,7 @@ fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
     std::str::from_utf8(bytes).map(PathBuf::from).map_err(|_| Fail::argument("is not UTF-8"))
 }
 
-/// A path for the application. It begins with a path that the application gave, so it has the same encoding and
+/// Converts a path to a C string. The path is derived from one that the application supplied, so it has the application's encoding and
 /// contains no NUL.
 pub(crate) fn c_path(path: &Path) -> CString {
     CString::new(path.as_os_str().as_encoded_bytes()).unwrap_or_default()

@@ -1,8 +1,8 @@
-//! The priority of a node, which means nothing to the library but comes back to the application [API-17].
+//! Preserves the `priority` field of a node. The library does not use the value, but returns it to the application [API-17].
 //!
-//! The legacy library keeps the priority in every copy of a node in memory, and loses it in messages and files. `Node`
-//! has no such field, but its host name behaves in the same way: copies share the same bytes, and a decoded node has
-//! new bytes. So the priority is stored under the address of those bytes, for as long as they live.
+//! In the legacy library, the priority survives copies in memory, but is not stored in messages or files. `Node` has no such field, so this
+//! module keeps a table keyed by the memory address of the node's host name. This gives the same behaviour: clones of a node share the host
+//! name's buffer, and a decoded node has a new buffer. An entry is removed when its buffer is freed.
 
 use std::collections::BTreeMap;
 

@@ -120,9 +120,9 @@ pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status 
     })
 }
 
-/// With 1, every log entry of the levels Warning, Error and Alert also goes to the notify function, with its fields as the message,
-/// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 turns this off. The setting applies to
-/// the whole process, and may be set at any time. Since ABI 1.12.
+/// Sets whether log entries of the levels Warning, Error and Alert are also passed to the notify function (1) or not (0), regardless of the
+/// log's destination. The entry's fields become the message. The notify function may then run on any thread of the library, and blocks that
+/// thread. The setting applies to the whole process, and may be changed at any time. Since ABI 1.12.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_notify_warnings(yes: i32) {
     guard!((), [] {
@@ -131,8 +131,8 @@ pub extern "C" fn rsl_notify_warnings(yes: i32) {
     });
 }
 
-/// Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
-/// afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
+/// Stops logging, and discards all entries until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
+/// When called from a log, notify or exit-policy callback, it only logs an error.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_shutdown() {
     guard!((), [] {
@@ -223,8 +223,9 @@ pub(crate) fn copy_text(text: &str, buffer: *mut c_char, cap: usize) {
     });
 }
 
-/// Ends the process as a failed assertion of the library does: log entry, notification, a line on standard output, exit
-/// policy, exit code 1. For callers that cannot go on, such as a callback that caught an exception. Does not return.
+/// Ends the process in the same way as a failed assertion of the library. It writes a log entry, sends a notification, prints a line on
+/// standard output, calls the exit policy, and exits with code 1. Use it if the caller cannot continue, for example after a callback has
+/// caught an exception. It does not return.
 ///
 /// # Safety
 /// `what` is a string.
@@ -251,8 +252,8 @@ pub unsafe extern "C" fn rsl_log(level: i32, title: *const c_char) -> rsl_status
     })
 }
 
-/// The built-in resolver: keeps a known address, otherwise looks the host name up. RSL_E_NOT_FOUND when there is no
-/// address, or no port.
+/// Runs the built-in resolver, which looks up the node's host name unless the node already has an address. Returns RSL_E_NOT_FOUND if no
+/// address is found, or if the node has no port.
 ///
 /// # Safety
 /// `node` can be read and written.
@@ -285,7 +286,7 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
     validate_chain: i32,
     check_revocation: i32,
 ) -> rsl_status {
-    // A text that is not UTF-8 counts as a malformed thumbprint, so that it cannot leave the connections in plain text.
+    // Pass invalid UTF-8 on as a malformed thumbprint. Rejecting the argument here could leave the connections unencrypted.
     guard!(status, [a = any_text_or_null(a_or_null), b = any_text_or_null(b_or_null)] {
         // An empty entry of a configuration file sets no thumbprint [HARD-704].
         let [a, b] = [a.as_deref(), b.as_deref()].map(|text| text.filter(|text| !text.is_empty()));
@@ -293,9 +294,9 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
     })
 }
 
-/// Also accepts peers by the subject of their certificate, if one of the listed certificates has issued it. Each parents argument lists
-/// thumbprints, separated by semicolons. A subject without such a list is refused. With consider_whitelist, a thumbprint of
-/// rsl_tls_set_thumbprints alone is enough, too. The results are those of rsl_tls_set_thumbprints.
+/// Accepts peers by the subject and the issuer of their certificate. Each parents argument lists the thumbprints of the allowed issuers,
+/// separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
+/// rsl_tls_set_thumbprints are accepted too. The result codes are the same as for rsl_tls_set_thumbprints.
 ///
 /// # Safety
 /// The strings are NULL or end with a NUL.
@@ -319,8 +320,8 @@ pub unsafe extern "C" fn rsl_tls_set_subjects(
     })
 }
 
-/// Pairs a subject with its list of issuers. A subject without a list gets an empty list and is then refused. It must
-/// not be left out, because the service has asked for TLS.
+/// Pairs a subject with its list of issuers. A missing list becomes an empty list, which is rejected later. Ignoring the subject instead
+/// could leave TLS off although the service has asked for it.
 fn with_issuers<'a>(subject: Option<&'a str>, issuers: Option<&'a str>) -> Option<(&'a str, &'a str)> {
     subject.filter(|subject| !subject.is_empty()).map(|subject| (subject, issuers.unwrap_or_default()))
 }
@@ -338,9 +339,9 @@ pub unsafe extern "C" fn rsl_tls_set_certificate_source(source: *const c_char) -
     })
 }
 
-/// Stricter checks of peers, off by default. member_names: the certificate of a member must name it, as the alternative name
-/// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. end_refused: changed settings also end the open
-/// connections whose peer they would refuse.
+/// Enables stricter checks of peers, which are off by default. With member_names, a member's certificate must contain the alternative name
+/// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. With end_refused, a change of the TLS settings closes
+/// the connections whose peers are no longer accepted.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_tls_set_checks(member_names: i32, end_refused: i32) {
     let tls = Tls::process();

@@ -12,7 +12,8 @@ use crate::machine::rsl_machine;
 use crate::members::{MemberList, rsl_member_set};
 use crate::types::{rsl_engine_status, rsl_health, rsl_log_file, rsl_node, rsl_stats};
 
-/// The last executed decree; inside execute_replicated the one being executed. Waits for nothing. 0 before initialize.
+/// Returns the last executed decree, or 0 before initialization. Inside execute_replicated, it returns the decree that is being executed.
+/// It never blocks.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -40,7 +41,7 @@ pub unsafe extern "C" fn rsl_machine_get_set_id(machine: *const rsl_machine, set
     })
 }
 
-/// The last decree known here to be chosen. Waits for nothing. 0 before initialize.
+/// Returns the last decree that this machine knows to be committed, or 0 before initialization. It never blocks.
 ///
 /// # Safety
 /// `machine` is NULL or a handle.
@@ -73,8 +74,8 @@ pub unsafe extern "C" fn rsl_machine_has_pending_execution(machine: *const rsl_m
     })
 }
 
-/// The node named in the newest accepted ballot, with its effective learn port. This is only a hint. If the primary is unknown, the node
-/// has an empty id.
+/// Fills in the node that is probably primary, with its effective learn port. This is only a hint, taken from the newest accepted ballot.
+/// If the primary is unknown, the node has an empty id.
 ///
 /// # Safety
 /// `machine` is a handle; `out` can be written.
@@ -90,8 +91,8 @@ pub unsafe extern "C" fn rsl_machine_current_primary(
     })
 }
 
-/// The executed configuration and its number; an empty set and 0 before bootstrap. Release the set with
-/// rsl_member_set_free.
+/// Returns the members and the number of the last executed configuration. Before bootstrap, the set is empty and the number is 0. Release
+/// the set with rsl_member_set_free.
 ///
 /// # Safety
 /// `machine` is a handle; `out` can be written, `number_or_null` too unless it is NULL.
@@ -146,7 +147,7 @@ pub unsafe extern "C" fn rsl_machine_replicas_health(
     })
 }
 
-/// What a primary knows of one member, itself included.
+/// Fills in the health of one member, as the primary sees it. The member may be the primary itself.
 ///
 /// Errors: RSL_E_NOT_FOUND when the machine is not primary, or does not know the member.
 ///
@@ -202,7 +203,8 @@ pub unsafe extern "C" fn rsl_machine_engine_status(
     })
 }
 
-/// The logs that a restart or a lagging member needs, oldest first. *count always gets their number. Not part of the legacy API.
+/// Fills the array with the log files that are still needed for a restart or by a lagging member, oldest first. *count is always set to the
+/// number of files. This function is not part of the legacy API.
 ///
 /// Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count.
 ///

@@ -35,12 +35,13 @@ pub unsafe extern "C" fn rsl_machine_set(
     })
 }
 
-/// Takes the defaults for new services of docs/SETTINGS.md in every later rsl_machine_initialize of this machine. Values of rsl_config
-/// that differ from their legacy defaults win, and so do rsl_machine_set and the environment. Only for sets without legacy members.
+/// Makes every later rsl_machine_initialize of this machine use the defaults for new services (see docs/SETTINGS.md). They are overridden
+/// by rsl_machine_set, by the environment, and by any value in rsl_config that differs from its legacy default. Use this only in sets
+/// without legacy members.
 ///
-/// These defaults change what callbacks must do. Above all, load_state is called again on a state that is in use, and must replace
-/// all of it, also without a reader. Each start warns of that until the application sets reload_in_place, to on or off. A ported
-/// service calls rsl_machine_use_fast_defaults instead. Since ABI 1.10.
+/// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a state that is in use, and
+/// must then replace the whole state, even if the reader is NULL. The machine warns about this at each start, until the application sets
+/// reload_in_place explicitly. A ported service should call rsl_machine_use_fast_defaults instead. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -52,9 +53,9 @@ pub unsafe extern "C" fn rsl_machine_use_new_service_defaults(machine: *mut rsl_
     })
 }
 
-/// For a ported service: as rsl_machine_use_new_service_defaults, but takes only the defaults that make writes and fail-overs faster
-/// and change no callback's contract. docs/FFI.md lists them. Only for sets without legacy members. A service that builds leases on
-/// the election delay sets election_delay by name, which keeps fast_failover off. Since ABI 1.12.
+/// Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that speed up writes and fail-overs
+/// without changing any callback's contract (see docs/FFI.md). Use it only in sets without legacy members. If the service's own leases
+/// depend on the election delay, set election_delay with rsl_machine_set, which keeps fast_failover off. Since ABI 1.12.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -66,14 +67,14 @@ pub unsafe extern "C" fn rsl_machine_use_fast_defaults(machine: *mut rsl_machine
     })
 }
 
-/// Makes all executed requests durable, and returns the sequence number that is stored with them; 0 for an empty state. If it cannot, it
-/// calls rsl_machine_fail. Called before each load_state, after the load_state of a copied state, and in place of try_save_state when a
-/// checkpoint is due. Nothing is executed meanwhile.
+/// Persists all executed requests, and returns the stored sequence number, or 0 for an empty state. On failure, the callback must call
+/// rsl_machine_fail. The library calls it before each load_state, after loading a copied state, and instead of try_save_state when a
+/// checkpoint is due. No request is executed during the call.
 pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> u64>;
 
-/// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL returns to a state in memory.
-/// All members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
-/// transaction, which after_execute ends. Then:
+/// Declares that the application persists its own state on disk. This applies to every later rsl_machine_initialize, and a NULL function
+/// switches back to a state in memory. All members of a set must use the same mode. The application stores a decree's requests and
+/// rsl_machine_current_sequence in one transaction, and commits it in after_execute. The callbacks change as follows:
 ///
 /// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
 ///   when the state is ahead of the log.

@@ -7,7 +7,7 @@ use crate::types::{
     rsl_stats,
 };
 
-/// A struct whose first four bytes are its size as the caller knows it.
+/// A struct whose first field, `struct_size`, holds the size with which the caller was compiled.
 ///
 /// # Safety
 /// The type is `repr(C)`, starts with `struct_size: u32`, and is valid with all bytes zero. It has no padding that is read, and no

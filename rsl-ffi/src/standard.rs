@@ -49,7 +49,7 @@ fn without_signal(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     use std::mem::MaybeUninit;
     let mut pipe = MaybeUninit::uninit();
     let mut old = MaybeUninit::uninit();
-    // SAFETY: `sigemptyset` fills in the set, which is then changed and read; the old mask is filled in on success.
+    // SAFETY: `sigemptyset` initializes `pipe` before any other use. `old` is read only after `pthread_sigmask` has initialized it.
     let (pipe, old) = unsafe {
         libc::sigemptyset(pipe.as_mut_ptr());
         libc::sigaddset(pipe.as_mut_ptr(), libc::SIGPIPE);

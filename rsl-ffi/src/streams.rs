@@ -37,7 +37,7 @@ const PIECES: usize = 5;
 const SKIP: usize = 1 << 20;
 
 enum Source<'a> {
-    /// In `load_state`: the library's reader.
+    /// The reader that the library passes to `load_state`.
     State(&'a mut dyn StateReader),
     /// A checkpoint file that the application has opened, and the path of that file.
     File(Box<CheckpointReader>, PathBuf),
@@ -49,11 +49,11 @@ pub(crate) struct Reader<'a> {
     path: CString,
     size: u64,
     position: u64,
-    /// The bytes of state in a block; `None` in a file without blocks.
+    /// The number of state bytes in each block, or `None` if the file has no blocks.
     block_len: Option<u64>,
     header_len: u64,
-    /// The pieces that `rsl_reader_data_pointer` has returned pointers into, the newest last. The application may write
-    /// to them [API-33].
+    /// The buffers behind the pointers that `rsl_reader_data_pointer` has returned, oldest first. The application may write to these
+    /// buffers [API-33].
     pieces: VecDeque<Vec<u8>>,
     /// The range of the state that the newest buffer in `pieces` holds. `None` if further reads must not use that buffer.
     held: Option<Range<u64>>,
@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         Reader { source, path, size, position: 0, block_len, header_len, pieces: VecDeque::new(), held: None }
     }
 
-    /// Reads up to the end of a block.
+    /// Reads bytes at `offset`. The read stops at the end of the current block.
     fn read_at(&mut self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let start = SeekFrom::Start(offset);
         match &mut self.source {
@@ -189,8 +189,9 @@ macro_rules! stream {
     }};
 }
 
-/// Opens a checkpoint file for reading outside a machine. ERROR_CRC for every file that cannot be opened or is no
-/// checkpoint, ERROR_INVALID_PARAMETER for a name over 65534 bytes. Release it with rsl_reader_close.
+/// Opens a checkpoint file for reading, without a machine. Release the reader with rsl_reader_close.
+///
+/// Errors: ERROR_CRC if the file cannot be opened or is not a checkpoint, ERROR_INVALID_PARAMETER if the path exceeds 65534 bytes.
 ///
 /// # Safety
 /// `path` is a string; `out` can be written.
@@ -238,10 +239,13 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
     });
 }
 
-/// Points *data at the next *got <= want bytes of state, in memory that the caller may change. It returns fewer than want bytes where a
-/// block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks: pieces of about 4
-/// MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0 and *data untouched. got may be
-/// NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
+/// Reads up to want bytes of state. Sets *data to a buffer that the caller may modify, and *got to the number of bytes. A read stops at the
+/// end of a block or after 4 MiB, so call again for the rest. Pointers into the five most recent blocks stay valid until the reader is
+/// released. In a file without blocks, pieces of about 4 MiB count as blocks.
+///
+/// got may be NULL. A file without blocks then returns either all want bytes or ERROR_HANDLE_EOF.
+///
+/// Errors: ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block. In both cases *got is 0, and *data is unchanged.
 ///
 /// # Safety
 /// `reader` is a handle; `data` can be written, `got_or_null` too unless it is NULL.
@@ -343,8 +347,8 @@ pub unsafe extern "C" fn rsl_reader_size(reader: *const rsl_reader) -> u64 {
     guard!(0, [reader = handle(reader.cast::<Reader<'_>>())] { Ok(reader.size) })
 }
 
-/// The last decree that the reader's state includes. While load_state loads a copied state on disk, rsl_machine_current_sequence
-/// returns a different decree. Since ABI 1.10.
+/// Returns the last decree that is included in the reader's state. This differs from rsl_machine_current_sequence while load_state is
+/// loading a copy of a state on disk. Since ABI 1.10.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.
@@ -368,7 +372,7 @@ pub unsafe extern "C" fn rsl_reader_path(reader: *const rsl_reader) -> *const c_
 }
 
 enum Sink<'a> {
-    /// In `try_save_state`: the library's writer.
+    /// The writer that the library passes to `try_save_state`.
     State(&'a mut dyn Write),
     /// A new checkpoint file, modelled on an existing one.
     File(Box<CheckpointRewrite>),
@@ -410,8 +414,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open. `like` must come from
-/// rsl_reader_open. The file becomes a checkpoint only with rsl_writer_finish. Release it with rsl_writer_free.
+/// Creates a writer for a new checkpoint at path, and overwrites any existing file. The header is copied from the reader `like`, which must
+/// come from rsl_reader_open. The file becomes a valid checkpoint only after rsl_writer_finish. Release the writer with rsl_writer_free.
 ///
 /// ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
 ///

@@ -58,7 +58,7 @@ pub const RSL_CFG_MEMBER_ID_IN_WORKING_DIR: u32 = 0x2;
 pub const RSL_CFG_CANCEL_DISK_IO: u32 = 0x4;
 /// Use the flag of rsl_machine_set_accept_messages instead of the callback accept_message.
 pub const RSL_CFG_GLOBAL_ACCEPT_FLAG: u32 = 0x8;
-/// Do not let members of a proposed set bootstrap this replica by message.
+/// Prevents other members from bootstrapping this replica with a Bootstrap message.
 pub const RSL_CFG_NO_REMOTE_BOOTSTRAP: u32 = 0x10;
 /// After it has copied a checkpoint or stepped down, the machine restarts in place instead of ending for a restart of the process. It
 /// aborts requests, calls notify_status(0) if it was primary, and then calls load_state. It does not call shut_down. Since ABI 1.1.
@@ -71,8 +71,8 @@ pub const RSL_CFG_ACCEPT_ALL_MESSAGES: u32 = 0x40;
 /// flag again. Since ABI 1.2.
 pub const RSL_CFG_ZEROED_LOG: u32 = 0x80;
 
-/// The machine starts although its log is damaged: it keeps what comes before the damage, and votes only after all other members
-/// have answered and it has caught up with them. Since ABI 1.7.
+/// Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only after it has heard from all
+/// other members and has caught up with them. Since ABI 1.7.
 pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 
 /// As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
@@ -142,7 +142,7 @@ pub struct rsl_config {
     pub election_randomize: u32,
     /// A fast read may wait for a decree that is at most this far ahead of the last executed decree.
     pub fast_read_seq_threshold: u32,
-    /// Passed votes kept in memory until they are executed; 0 = max_cache_length_mb. MiB.
+    /// The memory limit for committed log entries that wait for execution, in MiB. 0 means max_cache_length_mb.
     pub in_memory_execution_queue_size_mb: u32,
     /// Threads for fast reads; 0 = one per logical processor. 0..100.
     pub num_reader_threads: u32,
@@ -216,7 +216,7 @@ pub struct rsl_stats {
     pub pad0: u32,
     /// The length of the period that these counters cover.
     pub capture_time_us: u64,
-    /// How much the current sequence number has grown.
+    /// The increase of the current sequence number during the period.
     pub decrees_executed: u64,
     /// The number of log reads: votes that were read back from the log, and files that were served on the learn port.
     pub log_reads: u64,
@@ -254,7 +254,7 @@ pub struct rsl_engine_status {
     pub version: i32,
     /// 1 while a checkpoint is being saved.
     pub is_saving: i32,
-    /// Number of the configuration that votes.
+    /// The number of the current voting configuration.
     pub configuration: u32,
     /// Number of the configuration in the executed state.
     pub state_configuration: u32,
@@ -278,9 +278,9 @@ pub struct rsl_engine_status {
     pub checkpointed_decree: u64,
     /// Size of the newest checkpoint's file.
     pub checkpoint_size: u64,
-    /// A checkpoint is to be saved at this decree; 0 = none.
+    /// The decree at which a checkpoint will be saved, or 0 if none is pending.
     pub save_checkpoint_at: u64,
-    /// A checkpoint is to be copied at this decree; 0 = none.
+    /// The decree at which a checkpoint will be copied, or 0 if none is pending.
     pub copy_checkpoint_at: u64,
 }
 
@@ -309,8 +309,8 @@ pub struct rsl_spawn {
     pub pad0: u32,
     /// Passed back to the application with every call.
     pub ctx: *mut c_void,
-    /// Has to run start(arg) exactly once, on another thread, and return 0. Priority: 0 normal, 3 highest. Any other result means that
-    /// start will never run, and fails the call that needed the thread.
+    /// Must run start(arg) exactly once on another thread, and return 0. A non-zero result means that start will never run, and makes the
+    /// library call that needed the thread fail. The priority is 0 for normal, and 3 for highest.
     pub spawn: Option<
         unsafe extern "C" fn(
             ctx: *mut c_void,
@@ -395,9 +395,10 @@ pub struct rsl_exit_policy {
     pub pad0: u32,
     /// Passed back to the application with every call.
     pub ctx: *mut c_void,
-    /// Return non-zero to keep the process alive. A machine that was unloaded then stays stopped. A machine that needs a restart restarts
-    /// in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, the call comes before shut_down. It runs on a thread of the library,
-    /// or on the thread that unloads. `machine` is NULL for RSL_EXIT_REASON_FATAL and rsl_unload_all.
+    /// Called before the library ends the process. Return non-zero to keep the process alive. An unloaded machine then stays stopped. A
+    /// machine that needs a restart restarts in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, this callback runs before
+    /// shut_down. The callback runs on a library thread, or on the unloading thread. `machine` is NULL for RSL_EXIT_REASON_FATAL and
+    /// rsl_unload_all.
     pub on_exit: Option<
         unsafe extern "C" fn(ctx: *mut c_void, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32,
     >,

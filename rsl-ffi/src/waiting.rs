@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::machine::Machine;
 
-/// The addresses of two machines. A callback of the first machine is waiting for the second machine to stop.
+/// A pair of machine pointers, `(waiter, target)`. A callback of `waiter` is waiting for `target` to stop.
 type Wait = (usize, usize);
 
 static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());

@@ -67,7 +67,8 @@ pub fn stand_in(ip: IpAddr) -> Ipv4Addr {
     internal(ip, false)
 }
 
-/// Like [`stand_in`], for an end of a socket. Anybody can connect, so the oldest of these stand-ins are eventually dropped.
+/// Like [`stand_in`], for the local or remote address of a socket. Any host can connect, so the oldest of these mappings are evicted to
+/// keep the table bounded.
 pub(crate) fn of_socket(address: SocketAddr) -> SocketAddrV4 {
     SocketAddrV4::new(internal(address.ip(), true), address.port())
 }

@@ -42,17 +42,17 @@ pub enum Caller {
     Other,
 }
 
-/// The sender of a request: its rights, and what the log says about it.
+/// The sender of an admin request, with its permissions and a description for the diagnostic log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requester {
     /// What the sender may do.
     pub caller: Caller,
-    /// The sender's address and certificate, or its local user. The text is the same for all connections of one sender. The sender has
-    /// chosen parts of this text.
+    /// Describes the sender by its address and certificate, or by its local user. All connections of one sender get the same text. Parts of
+    /// the text are untrusted input from the sender.
     pub name: String,
 }
 
-/// Sends a request. Returns the answer, and the stream with what follows it. No step waits longer than `timeout`.
+/// Sends a request. Returns the reply, and a reader for any data that follows the reply. No step waits longer than `timeout`.
 ///
 /// # Errors
 /// When the replica cannot be reached, or does not answer.
@@ -83,8 +83,8 @@ pub fn ask_member(
     answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
 }
 
-/// Sends the request for a copy, and returns the stream of the whole answer. A read times out after a moment, and may be repeated: the
-/// caller decides how long it waits.
+/// Sends a copy request, and returns a reader for the whole reply. Reads have a short timeout and may be retried, so the caller decides how
+/// long to wait in total.
 ///
 /// # Errors
 /// When the replica cannot be reached.

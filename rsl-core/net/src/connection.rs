@@ -47,7 +47,7 @@ pub(super) enum Closed {
     /// Only one end uses TLS, or one of them does not accept the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
-    /// The connection is a trunk, so it must be handed over to the process. The field holds the bytes already read from it.
+    /// The connection has turned out to be a trunk, and must be handed over to `Trunks`. The field holds the bytes already read.
     #[error("it is a trunk")]
     Trunk(Vec<u8>),
 }
@@ -87,7 +87,7 @@ pub(super) struct Connection {
     lost: Vec<Packet>,
     /// When the next lane may be offered or accepted.
     pub(super) next_lane: Instant,
-    /// The address of this end of a lane, to be sent with the next status response.
+    /// The local address of a newly accepted lane. It is sent to the peer with the next status response.
     pub(super) lane_answer: Option<LaneAddress>,
 }
 
@@ -114,7 +114,7 @@ impl Connection {
             direction,
             remote,
             connecting,
-            // The first event also reports bytes that arrived before the registration.
+            // No data is missed: the first readiness event also covers bytes that arrived before the socket was registered.
             readable: false,
             writable: !connecting,
             ending: false,
@@ -154,19 +154,19 @@ impl Connection {
         self.readable || self.lane.as_ref().is_some_and(|lane| lane.readable)
     }
 
-    /// Whether packets of the queue can be written now.
+    /// Returns whether `queue` has packets, and the socket or lane that will carry them is writable.
     pub(super) fn is_writable(&self, queue: &SendQueue) -> bool {
         let writable =
             if self.takes_lane(queue) { self.lane.as_ref().map(|lane| lane.writable) } else { None };
         !queue.is_empty() && writable.unwrap_or(self.writable)
     }
 
-    /// Whether the next bytes of the queue go over the lane. Each packet takes one path.
+    /// Returns whether the next bytes of the queue are sent over the lane. A packet is never split between the lane and the socket.
     fn takes_lane(&self, queue: &SendQueue) -> bool {
         self.lane.as_ref().is_some_and(Attached::is_open) && (self.on_lane || !queue.is_started())
     }
 
-    /// Writes nothing more to the lane. What has arrived on it is still read.
+    /// Stops writing to the lane. Data that has already arrived on the lane is still read.
     fn leave_lane(&mut self, error: &io::Error) {
         let Some(lane) = &mut self.lane else { return };
         self.lost.extend(lane.take_unconfirmed());
@@ -188,7 +188,7 @@ impl Connection {
         self.socket.local_addr().ok().map(|address| address.ip())
     }
 
-    /// Gives up the socket, for another use.
+    /// Deregisters the socket from the poller, and returns it.
     pub(super) fn into_socket(mut self, registry: &Registry) -> io::Result<TcpStream> {
         registry.deregister(&mut self.socket)?;
         Ok(self.socket)
@@ -252,7 +252,7 @@ impl Connection {
         self.tls.as_ref().is_some_and(|tls| !tls.is_ready())
     }
 
-    /// Whether the TLS settings `mode` would also allow this connection if it were new.
+    /// Returns whether this connection is still allowed under the TLS settings in `mode`.
     pub(super) fn is_accepted(&self, mode: &Mode) -> bool {
         match &self.tls {
             Some(tls) => tls.is_accepted(mode),
@@ -321,7 +321,7 @@ impl Connection {
         Ok(total)
     }
 
-    /// Whether bytes or packets that were taken from a queue wait for the socket.
+    /// Returns whether data outside the send queue is still pending: buffered TLS bytes, or packets to resend after a lane has failed.
     pub(super) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(Session::has_unsent) || !self.lost.is_empty()
     }
@@ -376,8 +376,8 @@ impl Connection {
     }
 }
 
-/// Encrypts packets, each in records of its own as legacy peers do, and writes them. Returns the number of bytes that were
-/// taken from the queue.
+/// Encrypts and writes queued packets, and returns the number of bytes taken from the queue. As in the legacy library, two packets never
+/// share a TLS record.
 fn encrypt(
     tls: &mut Session,
     queue: &mut SendQueue,
@@ -397,10 +397,10 @@ fn encrypt(
     Ok(total)
 }
 
-/// Returns an error if these are the first bytes of a TLS connection. As a packet header they would announce a packet of 66 KB or more, and
-/// the receiver would wait for the rest [TLS-31].
+/// Returns an error if `bytes` begins with a TLS ClientHello. Otherwise the receiver would parse it as the header of a packet of 66 KB or
+/// more, and wait for the rest of that packet [TLS-31].
 pub(super) fn refuse_client_hello(bytes: &[u8]) -> io::Result<()> {
-    // A handshake record with one whole ClientHello: the two lengths agree.
+    // Match a TLS handshake record that holds exactly one ClientHello, by comparing the record's length with the message's length.
     if let &[0x16, 0x03, 0..=4, high, low, 0x01, 0, first, second, ..] = bytes
         && u16::from_be_bytes([high, low]).checked_sub(4) == Some(u16::from_be_bytes([first, second]))
     {

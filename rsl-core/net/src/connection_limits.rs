@@ -120,17 +120,15 @@ pub(super) enum AcceptDecision {
     Refuse,
 }
 
-/// Decides whether a connection from `ip` is accepted in addition to the `held` ones. `full` means that the total
-/// limit is reached. `scarce` means that the connection took one of the last file descriptors [HARD-103].
+/// Decides whether to accept a new connection from `ip`. `held` lists the open connections. `full` means that the total limit is reached,
+/// and `scarce` means that the process is running out of file descriptors [HARD-103].
 ///
-/// If the limit is reached, a connection from a member's address replaces another one in this order: one on which no
-/// member has sent a message, those from non-member addresses first; then one from its own address; then another
-/// member's. Among equals, the one that was silent longest is closed, because a network failure can leave connections
-/// whose other end is gone without notice.
+/// At the limit, a connection from a member's address evicts an open connection. Connections that have carried no member's message are
+/// evicted first, starting with non-member addresses. Next come connections from `ip`, and then those of other members. In a tie, the
+/// connection that has been idle longest is evicted, because a network failure can leave half-open connections.
 ///
-/// A connection of a non-member replaces one from an address with more connections than its own, or one from its own
-/// address that has sent nothing. A client with a request sends it at once, so a silent connection is the least
-/// useful.
+/// A non-member can evict a connection of an address that has more connections than `ip`. It can also evict a connection from `ip` that has
+/// sent nothing. Clients send their request at once, so a silent connection is the least useful.
 pub(super) fn judge(
     ip: Ipv4Addr,
     held: &[Held],

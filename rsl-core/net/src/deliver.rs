@@ -21,8 +21,8 @@ use crate::wire::{Announcement, LaneAddress, Message, PACKET_HEADER_SIZE};
 pub enum NetEvent {
     /// A decoded message from a packet with a correct checksum.
     Message {
-        /// The connection that the message came from. If a member is recognized at another address, this field has the address that the
-        /// replica uses for that member.
+        /// The connection on which the message arrived. If the sender is a recognized member, the address is the member's known address,
+        /// which may differ from the source address.
         from: Origin,
         /// The message.
         message: Message,
@@ -35,11 +35,11 @@ pub enum NetEvent {
 /// The size of the read buffer that all connections share.
 const READ_BUFFER: usize = 64 * 1024;
 
-/// Reads connections, and keeps what their messages say about the peers.
+/// Reads from connections, and records the information about peers that arrives in their messages.
 #[derive(Debug)]
 pub(super) struct Reception {
     buffer: Vec<u8>,
-    /// The members to or from which a long packet has made progress.
+    /// The members with which a long packet transfer, in either direction, has made progress.
     pub(super) moving: BTreeSet<MemberId>,
     notes: Notes,
 }
@@ -50,9 +50,9 @@ struct Notes {
     alert_size: Option<u64>,
     /// Whether a peer with an accepted certificate is recognized at any address.
     known_by_certificate: bool,
-    /// One entry for each message of this pass of the poll loop that can carry an announcement.
+    /// The announcements received in this pass of the poll loop, with one entry for each message that can carry an `Announcement`.
     announcements: Vec<Option<Announcement>>,
-    /// The features of peers whose answers carry an announcement, by address.
+    /// The feature bits that each peer has announced in its replies, by the peer's address.
     features: BTreeMap<SocketAddrV4, u64>,
     /// The lane addresses that peers have sent in this pass of the poll loop, each with its connection.
     lanes: Vec<(ConnectionId, LaneAddress)>,
@@ -60,12 +60,12 @@ struct Notes {
     elsewhere: BTreeMap<MemberId, Ipv4Addr>,
 }
 
-/// What has arrived on a connection.
+/// Summarizes the data that was received while reading a connection.
 #[derive(Default)]
 pub(super) struct Arrived {
     pub(super) has_bytes: bool,
     pub(super) has_packet: bool,
-    /// Whether a packet came from a member, by its id and its address or certificate.
+    /// Whether a packet came from a member. A member is recognized by its id, together with its address or certificate.
     pub(super) is_member: bool,
     member: Option<MemberId>,
 }
@@ -92,7 +92,7 @@ impl Reception {
         self.notes.announcements.clear();
     }
 
-    /// The features of the peer at this address. `None` if it does not announce itself.
+    /// Returns the feature bits of the peer at this address, or `None` if the peer has sent no `Announcement`.
     pub(super) fn features(&self, address: SocketAddrV4) -> Option<u64> {
         self.notes.features.get(&address).copied()
     }
@@ -175,7 +175,7 @@ impl Sink<'_> {
             }
         };
         let (member, kind) = (message.header().member, message.kind());
-        // Anonymous queries are harmless.
+        // Messages without a member id skip the certificate check, because anonymous queries are harmless.
         if self.checks_members && !member.is_empty() && tls.is_some_and(|tls| !tls.names(member)) {
             return Err(Closed::Tls(not_named(member)));
         }
@@ -210,8 +210,8 @@ impl Sink<'_> {
         Ok(())
     }
 
-    /// Checks that a message with the id of the peer at index `place` really comes from that peer. If so, returns the address in use for
-    /// the peer [HARD-104].
+    /// Verifies that `message` really comes from the peer at index `place`, whose id it carries. Returns the peer's current address on
+    /// success [HARD-104].
     fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
         let (header, source, in_use) = (message.header(), *self.origin.address.ip(), self.peers[place].ip());
         let host = self.peers.host(place);
@@ -234,8 +234,8 @@ impl Sink<'_> {
     }
 }
 
-/// The address that a sender who is not yet a peer states as its own: in the member list of a Bootstrap message, or else in its
-/// `Announcement`.
+/// Returns the address that an unknown sender reports for itself. The address is taken from the member list of a Bootstrap message, or from
+/// the `Announcement` of any other message.
 fn claimed_address(
     message: &Message,
     announcement: Option<&Announcement>,
@@ -246,8 +246,8 @@ fn claimed_address(
     } else {
         announcement?.ip
     };
-    // Ignore the stand-in of an IPv6 address, and the loopback address of another host. In this process they would refer to a different
-    // host.
+    // Ignore addresses that are meaningful only to the sender: an IPv4 placeholder for an IPv6 address (0.0.0.0/8), or the loopback address
+    // of a remote host.
     (claimed.octets()[0] != 0 && (source.is_loopback() || !claimed.is_loopback())).then_some(claimed)
 }
 

@@ -7,7 +7,7 @@ use super::service::PacketService;
 use crate::engine::Destination;
 use crate::types::{Instant, MemberId};
 
-/// How long an address may be silent before the next one is tried, as in RFC 8305.
+/// How long to wait for one address to respond before trying the next address, as in RFC 8305.
 pub const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Calls `attempt` for each address until a call succeeds. The first round has a short time limit, so that a silent address delays the
@@ -35,9 +35,9 @@ pub fn try_each<T, E>(
 impl PacketService {
     /// Sets all addresses of a peer. Its messages are accepted from any of them.
     ///
-    /// If the peer's host name has several addresses and the peer is not connected, this also starts a connection. Each failure makes the
-    /// resolver take the next address, so a working address is in use before an election needs it. Transfers use only that address: another
-    /// address of the name may be stale, and belong to another set.
+    /// If the peer is disconnected and its host name has several addresses, this also starts connecting. After each failure the resolver
+    /// switches to the next address, so a working address is found before an election needs it. Transfers use only the working address,
+    /// because the other addresses may be stale and belong to another set.
     pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
         let Some(place) = self.peers.place(member) else { return };
         let peer = &self.peers[place];
@@ -50,18 +50,18 @@ impl PacketService {
         self.peers.host(place).addresses = addresses;
     }
 
-    /// Whether a peer has answered at its present address since the last call.
+    /// Returns whether the peer has replied from its current address since the last call.
     pub fn take_answered(&mut self, member: MemberId) -> bool {
         self.peers.place(member).is_some_and(|place| std::mem::take(&mut self.peers.host(place).has_answered))
     }
 
-    /// Sets whether a caller with an accepted certificate is the member that it claims to be, whatever its address is.
+    /// Sets whether a peer with an accepted certificate is recognized as a member regardless of its source address.
     pub const fn set_known_by_certificate(&mut self, yes: bool) {
         self.reception.set_known_by_certificate(yes);
     }
 
-    /// Tells peers that this replica's address is `ip` instead of the configured address, until the next [`announce`](Self::announce).
-    /// Behind NAT, a new member has no other way to find the learn port of the replica that invites it.
+    /// Advertises `ip` to peers instead of the configured address, until the next [`announce`](Self::announce). Behind NAT, a new member
+    /// needs this address to reach the learn port of the inviting replica.
     pub const fn announce_address(&mut self, ip: Ipv4Addr) {
         if let Some(greeting) = &mut self.greeting {
             greeting.announcement.ip = ip;

@@ -17,8 +17,8 @@ use crate::engine::Direction;
 use crate::limits;
 use crate::types::Instant;
 
-/// The maximum number of connections of non-members whose TLS handshake continues in one pass of the poll loop. A signature with an RSA key
-/// takes about a millisecond.
+/// The maximum number of TLS handshakes with non-members that are advanced in one pass of the poll loop. They are limited because each RSA
+/// signature takes about a millisecond.
 const HANDSHAKE_BUDGET: usize = 4;
 /// The time limit for receiving a complete packet. The limit is at least two send timeouts, and grows by one second for every [`MIN_RATE`]
 /// bytes received [HARD-102].
@@ -31,8 +31,8 @@ pub(super) struct Inbound {
     pub(super) connection: Connection,
     pub(super) queue: SendQueue,
     heard: Instant,
-    /// The start of the wait for the next packet: its first byte, or the start of the connection for the first
-    /// packet.
+    /// When the receive timeout of the current packet started. It starts with the packet's first byte, or with the connection itself for
+    /// the first packet.
     since: Instant,
     /// Whether a complete packet has arrived.
     has_spoken: bool,
@@ -41,8 +41,8 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    /// The time at which the connection is closed. There is no limit after the first packet until the next one
-    /// begins, because a peer connects when it has something to send and may then be silent forever [WIRE-14]
+    /// Returns the deadline for receiving the current packet, after which the connection is closed. The first packet is expected at once,
+    /// because a peer connects only when it has something to send. Between later packets, the peer may stay idle forever [WIRE-14]
     /// [HARD-102].
     pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
         let held = self.connection.buffered() as u64;
@@ -92,7 +92,7 @@ impl Inbounds {
         selected.map(|(token, inbound)| (*token, inbound.connection.remote)).collect()
     }
 
-    /// When the operator is told about closed connections.
+    /// Returns when the next report about closed connections is due.
     pub(super) fn report_deadline(&self) -> Option<Instant> {
         self.closed.deadline()
     }
@@ -143,8 +143,9 @@ impl PacketService {
         }
     }
 
-    /// Closes the connections that hold the most memory when the total is too high, those of non-members first
-    /// [HARD-1]. Outbound connections count too but stay open: there are few, and each holds at most one packet.
+    /// Closes inbound connections until the receive buffers fit into the memory limit. It closes non-members first, and larger buffers
+    /// before smaller ones [HARD-1]. Outbound connections count towards the limit but stay open, because there are few and each buffers at
+    /// most one packet.
     pub(super) fn bound_memory(&mut self) {
         while self.held() > self.settings.receive_memory {
             let weight = |(&token, inbound): (&usize, &Inbound)| {

@@ -23,8 +23,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Listener {
     _not_inherited: NotInherited,
     socket: TcpListener,
-    /// The first `accept` registers the socket, on the thread that polls. The thread that starts a replica may end right
-    /// afterwards, and Wine sometimes loses the poll requests of a thread that ends: the port would never accept.
+    /// Whether the socket is registered with the poller. The polling thread registers it in the first `accept`, because the thread that
+    /// starts the replica may exit early. Wine sometimes loses the poll requests of an exited thread, and the port would then never accept
+    /// a connection.
     is_registered: bool,
     /// When to accept again. `None`: no connection is waiting.
     accept_at: Option<Instant>,
@@ -80,7 +81,7 @@ impl Listener {
         Ok(None)
     }
 
-    /// Accepts nothing for a while, and reports why. `what` names the connections.
+    /// Pauses accepting after `error`, and logs a warning. `what` describes the kind of connections in the warning.
     pub(crate) fn pause(&mut self, now: Instant, what: &str, error: io::Error) {
         if let Some(left_out) = self.errors.allows(now, ()) {
             tracing::warn!(error = %limits::explain(error), left_out, "cannot accept {what}");

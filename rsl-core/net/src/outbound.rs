@@ -31,8 +31,8 @@ pub(super) struct Outbound {
     pub(super) next_attempt: Instant,
     /// The time of the last attempt to connect.
     last_attempt: Instant,
-    /// The pause after a failed TLS handshake. It grows with each failure until data arrives, because a client notices only after the
-    /// handshake that the server does not accept it [TLS-29].
+    /// The backoff after a failed TLS handshake, which doubles with each failure. Only received data resets it, because a client finds out
+    /// only after the handshake that the server has rejected it [TLS-29].
     tls_pause: Duration,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Outbounds {
     all: BTreeMap<SocketAddrV4, Outbound>,
     /// The addresses of the connections that have a socket, by token.
     tokens: BTreeMap<usize, SocketAddrV4>,
-    /// The members whose connection has ended, until the replica has been told.
+    /// The members whose connection has closed since the last call of `take_reset`.
     reset: BTreeSet<MemberId>,
 }
 
@@ -75,8 +75,9 @@ impl Outbounds {
 }
 
 impl PacketService {
-    /// When to connect to an address that has no connection. If the peer has sent an `Announcement`, the replica connects even with nothing
-    /// to send. The peer may have lost its disk, and must then hear from its old set before it founds a new set [HARD-395].
+    /// Returns when to connect to `address` next, or `None` if no new connection is needed. If the peer has sent an `Announcement`, the
+    /// replica reconnects even with nothing to send. This lets a peer that has lost its disk discover the existing set before it founds a
+    /// new one [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
@@ -138,8 +139,8 @@ impl PacketService {
         connected.into_iter().for_each(|address| self.greet(now, address));
     }
 
-    /// Sends the greeting first on a new connection, because the peer checks it before it accepts other messages. The greeting belongs to
-    /// the peer like any other packet, so the peer counts as connected once the greeting is sent.
+    /// Queues the greeting as the first packet of a new connection, because the peer checks the greeting before it accepts other messages.
+    /// The greeting is tracked like any other request, so sending it marks the peer as connected.
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
         let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.all.get_mut(&address))
         else {
@@ -153,8 +154,8 @@ impl PacketService {
         }
     }
 
-    /// The members whose connection has ended since the last call. Packets already written to such a connection may be lost, and its
-    /// waiting packets are dropped. This applies only after a call of [`announce`](Self::announce).
+    /// Returns the members whose connection has closed since the last call. Their queued packets were dropped, and packets in flight may be
+    /// lost. The result is always empty until [`announce`](Self::announce) is called.
     pub fn take_reset(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.outbound.reset)
     }
@@ -168,8 +169,8 @@ impl PacketService {
         }
     }
 
-    /// Sets the addresses of this replica's host name, if it listens on all addresses. The replica then connects to its peers from one of
-    /// these addresses, and replaces the connections that it has made from any other address.
+    /// Sets the addresses to which this replica's host name resolves. A replica that listens on all addresses uses them as source addresses
+    /// for its outbound connections. Existing connections from any other source address are replaced.
     pub fn set_own_addresses(
         &mut self,
         now: Instant,
@@ -190,8 +191,8 @@ impl PacketService {
         }
     }
 
-    /// Handles the end of an outbound connection. The queued packets are dropped, because this library resends unanswered messages and
-    /// would send them twice. In the legacy library they wait for the next connection [WIRE-25].
+    /// Handles a closed outbound connection. Its queued packets are dropped to avoid duplicates, because the replica retries unanswered
+    /// messages anyway. The legacy library keeps such packets for the next connection [WIRE-25].
     pub(super) fn outbound_broke(
         &mut self,
         now: Instant,
@@ -206,7 +207,7 @@ impl PacketService {
             return;
         };
         let mut is_call = false;
-        // Without a connection, the attempt failed before there was a socket.
+        // `connection` is `None` if the attempt to connect failed before a socket was created.
         if let Some(connection) = outbound.connection.take() {
             self.ended.push(connection.id);
             if let Ok(token) = usize::try_from(connection.id.0) {
@@ -262,7 +263,7 @@ impl PacketService {
         }
     }
 
-    /// Forgets an address that no peer uses, unless a connection or a packet remains [WIRE-17].
+    /// Removes the entry for `address` if it has no peer, no connection and no queued packets [WIRE-17].
     pub(super) fn forget_if_unused(&mut self, address: SocketAddrV4) {
         let is_idle = |outbound: &Outbound| outbound.connection.is_none() && outbound.queue.is_empty();
         if self.outbound.get(address).is_some_and(is_idle)

@@ -8,14 +8,14 @@ use crate::wire::DecodeError;
 
 /// The number of consecutive failures after which a peer is marked failed [WIRE-29].
 const FAILURES_TO_FAIL: u32 = 3;
-/// The pause between attempts to send to a failed peer [HARD-25] [HARD-353]. It must be shorter than a second, because the engine repeats
-/// its messages every second and legacy sends each of them to a failed peer. A set that has lost its majority recovers only if a
-/// StatusQuery gets through.
+/// The backoff between sends to a failed peer [HARD-25] [HARD-353]. The engine retries its messages every second, and a shorter backoff
+/// lets every retry through, as the legacy library does. This matters because a set without a majority recovers only if a StatusQuery is
+/// delivered.
 const BACK_OFF: Duration = Duration::from_millis(500);
 /// The shortest time between two reports that a peer is unreachable.
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The number of a peer record. A new record never gets the packets of an earlier one.
+/// The unique id of a `Peer` record. It keeps the packets of a replaced record from being counted against the new record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PeerKey(pub(super) u64);
 
@@ -120,7 +120,8 @@ impl Peer {
         self.learn_port
     }
 
-    /// Sets a resolved address and returns whether it changed. A changed address starts a new record [PROTO-158].
+    /// Sets the peer's resolved address, and returns whether the address has changed. A change resets the peer's counters and health
+    /// [PROTO-158].
     pub(super) fn resolved(&mut self, key: PeerKey, address: SocketAddrV4, learn_port: u16) -> bool {
         let (ip, port) = (*address.ip(), address.port());
         if (self.ip, self.port, self.learn_port) == (ip, port, learn_port) {
@@ -166,21 +167,22 @@ impl Peer {
         fails
     }
 
-    /// Records that a packet was dropped because another one timed out. This is not a failure [WIRE-24].
+    /// Records that a packet is no longer outstanding, without counting a failure. For example, the packet was dropped because another
+    /// packet timed out [WIRE-24].
     pub(super) fn finished(&mut self, now: Instant) {
         assert!(self.unsent > 0, "every packet finishes once");
         self.unsent -= 1;
         self.last_send = Some(now);
     }
 
-    /// Records that the peer is alive: a send succeeded, or a message of its configuration arrived [WIRE-29].
+    /// Marks the peer as healthy, after a successful send or a received message with the current configuration number [WIRE-29].
     pub(super) fn heard(&mut self) {
         self.failures = 0;
         self.failed_at = None;
     }
 
-    /// Whether to report that the peer is unreachable. True at most once per second, and whenever a connection ends on which the peer
-    /// `has_answered`, because a fail-over begins with that report.
+    /// Returns whether to report the peer as unreachable. Reports are limited to one per second. The limit does not apply if the peer was
+    /// connected and `has_answered`, because that report triggers a fail-over.
     pub(super) fn report_unreachable(&mut self, now: Instant, has_answered: bool) -> bool {
         let was_alive = std::mem::take(&mut self.connected) && has_answered;
         if !was_alive && self.last_report.is_some_and(|last| now.since(last) < REPORT_PAUSE) {

@@ -19,12 +19,12 @@ pub(super) struct Peers {
     last_key: u64,
 }
 
-/// What is known about a peer's addresses, in addition to the address in use.
+/// Additional address information about a peer. The peer's current address is stored in `Peer`.
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    /// The addresses from the peer's entry in the list of members, and from its host name.
+    /// All addresses of the peer, whether they are configured in the member list or resolved from its host name.
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// The last source address at which the peer was recognized only by its certificate, such as the address of a proxy.
+    /// The last unlisted source address, such as a proxy's, from which the peer was accepted because of its certificate.
     pub(super) calls_from: Option<Ipv4Addr>,
     /// Whether the peer has answered at the address in use.
     pub(super) has_answered: bool,
@@ -48,7 +48,7 @@ impl Peers {
             let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
             let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
-            // Update the entry, because promoting a non-voting member removes a marker from its host name.
+            // Update the node even for a known peer. A non-voting member has a marker in its host name, which a promotion removes.
             peer.node = node.clone();
             self.by_member.entry(peer.node.id).or_insert(place);
             self.by_key.insert(peer.key, place);
@@ -76,7 +76,7 @@ impl Peers {
         &mut self.hosts[place]
     }
 
-    /// The peer that counts a packet as outstanding, if its record still exists.
+    /// Returns the peer for a packet's `owner` key, or `None` if that peer's record no longer exists.
     pub(super) fn owner(&mut self, key: Option<PeerKey>) -> Option<&mut Peer> {
         let place = *self.by_key.get(&key?)?;
         Some(self.at(place))

@@ -16,7 +16,8 @@ pub(crate) const TOKENS: usize = 2;
 const BRIEF_POLL: Duration = Duration::from_micros(100);
 /// Busy-polling stops after a wait that is longer than this: either messages are too rare, or other threads need the processor.
 const SHORT_WAIT: Duration = Duration::from_millis(1);
-/// If a busy poll loses the processor for longer than [`SHORT_WAIT`], busy-polling pauses for this multiple of the poll's duration.
+/// The backoff factor for busy-polling. If the thread is preempted for longer than [`SHORT_WAIT`] during a busy poll, it stops busy-polling
+/// for this many times the duration of that poll.
 const POLL_PAUSE: u32 = 4;
 
 /// Ends [`PacketService::wait`](crate::PacketService::wait) early, from any thread.
@@ -46,7 +47,7 @@ impl Waker {
 /// Registers sockets, and gives out their tokens. Tokens are also connection ids and are never reused.
 #[derive(Debug)]
 pub(crate) struct Poller {
-    /// `None`: an event loop waits for the sockets.
+    /// The server's own `Poll`, or `None` if a shared event loop polls the sockets.
     poll: Option<Poll>,
     /// The event buffer. It is `None` while the caller of [`wait`](Self::wait) holds it.
     events: Option<Events>,
@@ -111,7 +112,8 @@ impl Poller {
         self.expects = true;
     }
 
-    /// Waits for events, which the caller [returns](Self::handled) afterwards. `None` on an event loop, or after a signal.
+    /// Waits for events. The caller gives the returned buffer back with [`handled`](Self::handled). Returns `None` if a shared event loop
+    /// polls the sockets, or if a signal interrupts the wait.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Option<Events>> {
         let Some(poll) = &mut self.poll else { return Ok(None) };
         let mut events = self.events.take().unwrap_or_else(|| Events::with_capacity(256));
@@ -129,8 +131,8 @@ impl Poller {
         }
     }
 
-    /// Takes the event buffer back, and enlarges it if it was full. Each pass of the poll loop visits all connections, so more connections
-    /// should not also need more passes.
+    /// Takes the event buffer back, and grows it if it was full. A buffer that is too small causes extra passes of the poll loop, and each
+    /// pass visits all connections.
     pub(crate) fn handled(&mut self, events: Events) {
         let is_full = events.iter().count() == events.capacity();
         self.events = Some(if is_full { Events::with_capacity(4 * events.capacity()) } else { events });

@@ -14,7 +14,8 @@ use crate::wire::{Announcement, EncodeError, Message, PACKET_HEADER_SIZE, packet
 /// The maximum number of buffers in one system call: header and message of 32 packets.
 const MAX_SLICES: usize = 64;
 
-/// A packet counts as long if it is still being transferred after this time. Its first bytes only fill the socket buffers.
+/// A packet counts as long if it is still in transit after this time. Earlier progress is not meaningful, because the first bytes only fill
+/// the socket buffers.
 pub(super) const LONG: Duration = Duration::from_millis(100);
 
 /// An encoded packet. Clones share the message bytes, so a broadcast is encoded once [WIRE-22].
@@ -29,7 +30,7 @@ impl Frame {
     pub(super) fn new(message: &Message, announcement: Option<&Announcement>) -> Result<Frame, EncodeError> {
         let bytes = message.encode_announcing(announcement)?;
         let tail = match message {
-            // The checksum of a vote is known: this replica created the vote, or its engine verified it [HARD-15].
+            // Reuse the vote's checksum. It is correct, because this replica has either created or verified the vote [HARD-15].
             Message::Vote(vote) => {
                 debug_assert!(vote.checksum_is_valid(), "a vote that peers would refuse");
                 Some(vote.header().checksum)
@@ -49,14 +50,13 @@ impl Frame {
 #[derive(Debug)]
 pub(super) struct Packet {
     frame: Frame,
-    /// When the packet times out: the send timeout after its submission, or after the last progress of its queue [WIRE-23].
+    /// When the packet times out. The send timeout starts at submission, and restarts whenever the queue makes progress [WIRE-23].
     pub(super) deadline: Instant,
-    /// The peer whose outstanding packets include this one; `None` for answers.
+    /// The peer against which this packet counts as outstanding. It is `None` for replies.
     pub(super) owner: Option<PeerKey>,
-    /// Whether the timeout was reported. The rest of the packet must still be written.
+    /// Whether this packet's timeout has been reported. A partly written packet stays queued after its timeout, until it is complete.
     reported: bool,
-    /// The highest number of bytes of this incomplete packet that any connection has written. Resending these bytes does not count as
-    /// progress.
+    /// The furthest offset in this packet that was written on any connection. Resending bytes below this offset does not count as progress.
     reached: usize,
     /// When the first bytes of the packet were written.
     begun_at: Option<Instant>,
@@ -81,7 +81,7 @@ pub(super) struct SendQueue {
     packets: VecDeque<Packet>,
     written: usize,
     bytes: u64,
-    /// A packet that needs several writes has advanced since the last [`take_progress`](Self::take_progress).
+    /// Whether a partly written packet has made progress since the last [`take_progress`](Self::take_progress).
     has_advanced: bool,
 }
 
@@ -91,7 +91,7 @@ impl SendQueue {
         self.packets.push_back(packet);
     }
 
-    /// Puts a packet before all others on a new connection, unless it is already there. Returns whether it was added.
+    /// Inserts `packet` at the front of a new connection's queue, unless it is already first. Returns whether the packet was inserted.
     pub(super) fn push_first(&mut self, packet: Packet) -> bool {
         assert_eq!(self.written, 0, "nothing has been written to a new connection");
         let frame = &packet.frame.message;
@@ -103,7 +103,7 @@ impl SendQueue {
         is_new
     }
 
-    /// Puts packets before all others, except one that was written in part.
+    /// Inserts `packets` at the front of the queue. If the first packet is partly written, they are inserted right after it.
     pub(super) fn put_first(&mut self, packets: Vec<Packet>) {
         let place = usize::from(self.is_started());
         for packet in packets.into_iter().rev() {
@@ -144,8 +144,8 @@ impl SendQueue {
         slices
     }
 
-    /// Whether the queue, apart from its first packet, holds less than twice the pipelining `Window`. The factor of two leaves room for
-    /// other messages between the votes.
+    /// Returns whether the queue has room for another pipelined vote. The limit is twice the pipelining `Window`, which leaves room for
+    /// other messages. The bytes of the first packet are not counted.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
         let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));
         self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes
@@ -204,8 +204,8 @@ impl SendQueue {
         self.packets.iter().find(|packet| !packet.reported).map(|packet| packet.deadline)
     }
 
-    /// Removes the packets that have timed out and returns their number. A partly written packet counts but stays,
-    /// because its other bytes must follow [WIRE-23].
+    /// Removes the packets that have timed out, and returns their number. A partly written packet is counted but stays in the queue,
+    /// because the receiver expects the rest of it [WIRE-23].
     pub(super) fn expire(&mut self, now: Instant) -> usize {
         let mut expired = 0;
         let partly = self.written > 0;

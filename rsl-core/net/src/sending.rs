@@ -49,9 +49,9 @@ impl PacketService {
         }
     }
 
-    /// Queues a request for the peer at `index`. Linked (pipelined) votes to a connected peer may exceed `max_outstanding`, which was
-    /// designed for one vote in flight. If one linked vote were dropped, the peer would have to fetch all votes in flight again, however
-    /// long they are [WIRE-28].
+    /// Queues a request for the peer at `index`. Pipelined votes (`is_linked`) to a connected peer may exceed `max_outstanding`, because
+    /// that limit assumes only one vote in flight. Dropping a pipelined vote would force the peer to fetch all votes in flight again,
+    /// however large they are [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_linked: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);

@@ -37,7 +37,7 @@ use crate::wire::{Announcement, EncodeError, Message};
 #[derive(Debug)]
 pub struct PacketService {
     pub(super) settings: NetSettings,
-    /// How long a peer may acknowledge nothing before its connection is closed.
+    /// A connection is closed if the peer sends no TCP acknowledgement for this long.
     pub(super) stall_timeout: Duration,
     /// See [`set_own_addresses`](Self::set_own_addresses).
     pub(super) own_addresses: Vec<std::net::Ipv4Addr>,
@@ -77,8 +77,8 @@ impl PacketService {
         PacketService::start_at(settings, None, stop)
     }
 
-    /// Like [`start`](Self::start). If `place` names a shared event loop, that loop polls the sockets, and calls [`ready`](Self::ready)
-    /// instead of [`wait`](Self::wait).
+    /// Like [`start`](Self::start), optionally on the shared event loop `place`. That loop then polls the sockets and calls
+    /// [`ready`](Self::ready), so [`wait`](Self::wait) is not used.
     pub fn start_at(
         settings: NetSettings,
         place: Option<Place>,
@@ -117,12 +117,13 @@ impl PacketService {
         self.security = Security::new(tls);
     }
 
-    /// Sets how long a peer may acknowledge nothing before its connection, busy or idle, is replaced. Applies to new connections.
+    /// Sets the stall timeout of new connections. A connection, busy or idle, is replaced if the peer sends no TCP acknowledgement for this
+    /// long.
     pub const fn set_stall_timeout(&mut self, timeout: Duration) {
         self.stall_timeout = timeout;
     }
 
-    /// The members to or from which a long packet has made progress since the last call.
+    /// Returns the members with which a long packet transfer, in either direction, has made progress since the last call.
     pub fn take_moving(&mut self) -> BTreeSet<MemberId> {
         std::mem::take(&mut self.reception.moving)
     }
@@ -132,7 +133,7 @@ impl PacketService {
         self.poller.set_spinning(yes);
     }
 
-    /// Says that a message or a wake-up is likely to come at once. The next [`wait`](Self::wait) may poll briefly before it sleeps.
+    /// Hints that a message or a wake-up is imminent, so the next [`wait`](Self::wait) may busy-poll briefly before it sleeps.
     pub const fn expect_message(&mut self) {
         self.poller.expect_message();
     }
@@ -142,7 +143,7 @@ impl PacketService {
         self.lanes = Offers::of(LaneKind::Given(lanes));
     }
 
-    /// Offers and accepts lanes on these trunks from now on. The client at `place` must pass its notifications to
+    /// Lets this service send and receive packets over `trunks`. The event-loop client at `place` must forward its notifications to
     /// [`lane_ready`](Self::lane_ready).
     pub fn set_trunks(&mut self, trunks: Arc<Trunks>, place: Place) {
         self.lanes = Offers::of(LaneKind::Trunks(Access::new(trunks, place)));
@@ -187,9 +188,9 @@ impl PacketService {
         self.peers.place(member).map(|place| &self.peers[place].node)
     }
 
-    /// Sets the announcement that all further messages carry if they can [V7-1]. `greeting`, a StatusQuery, becomes
-    /// the first message on every new connection, so that both ends can check each other at once. A legacy replica answers it like any
-    /// other query.
+    /// Sets the `Announcement` that is attached to all later messages that can carry one [V7-1]. `greeting` is a StatusQuery, and is sent
+    /// first on every new connection so that both ends can validate their peer at once. A legacy replica treats the greeting as an ordinary
+    /// query.
     ///
     /// # Errors
     /// When the greeting cannot be encoded in its version.
@@ -205,8 +206,8 @@ impl PacketService {
         Ok(())
     }
 
-    /// The announcements received in the last [`turn`](Self::turn). There is one entry for each message that can carry one, in the order of
-    /// the messages.
+    /// Returns the announcements received in the last [`turn`](Self::turn), in order of arrival. Each message that can carry an
+    /// announcement has an entry, which is `None` if the sender attached none.
     pub fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
         self.reception.take_announcements()
     }
@@ -254,12 +255,12 @@ impl PacketService {
         self.peers.iter().map(Peer::health).collect()
     }
 
-    /// The peers that connected from another address than their own since the last call [HARD-104].
+    /// Returns the peers that have connected from an unexpected address since the last call, each with that address [HARD-104].
     pub fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
         self.reception.take_elsewhere()
     }
 
-    /// Whether peers accept messages from this replica, but none has connected to it [HARD-104].
+    /// Returns whether this replica can send to some peer, but has no inbound connection from any member [HARD-104].
     pub fn lacks_inbound_peers(&self) -> bool {
         self.peers.iter().any(|peer| peer.connected)
             && !self.inbound.values().any(|inbound| inbound.is_member)
@@ -282,8 +283,8 @@ impl PacketService {
         self.reported_ends = std::mem::take(&mut self.ended);
     }
 
-    /// The connections that have ended during the last call of [`turn`](Self::turn), or between that call and the previous call. No later
-    /// event names them. A lane ends with its connection, and its packets have the number of that connection.
+    /// Returns the connections that closed during the last [`turn`](Self::turn), or between the last two turns. No later event refers to
+    /// these connections. Lanes are covered too, because a lane uses the id of its connection and closes with it.
     pub fn take_ended(&mut self) -> Vec<ConnectionId> {
         std::mem::take(&mut self.reported_ends)
     }

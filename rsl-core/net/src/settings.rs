@@ -12,7 +12,7 @@ pub struct NetSettings {
     /// The replica's own address and RSL port. 0.0.0.0 means to listen on all addresses and to leave outbound
     /// connections unbound [WIRE-2] [WIRE-3].
     pub address: SocketAddrV4,
-    /// The size of the largest received packet in bytes; see [`packet_limit`]. Legacy: m_maxMessageSizeMB.
+    /// The size limit for received packets, in bytes; see [`packet_limit`]. Legacy: m_maxMessageSizeMB.
     pub packet_limit: u64,
     /// Larger packets, in bytes, are reported but processed [WIRE-51]. Legacy: m_maxMessageAlertSizeMB.
     pub alert_size: Option<u64>,
@@ -24,8 +24,8 @@ pub struct NetSettings {
     pub bind_retry: BindRetry,
     /// The maximum number of inbound connections. A connection of a peer replaces one of a non-member.
     pub max_inbound: usize,
-    /// The maximum size of incomplete packets on all connections. Above it, the connection that holds the most is
-    /// closed, those of non-members first [HARD-1].
+    /// The memory limit for partly received packets, across all connections. Above the limit, the connection with the largest buffer is
+    /// closed. Connections of non-members are closed first [HARD-1].
     pub receive_memory: u64,
 }
 

@@ -16,7 +16,7 @@ const BACKLOG: i32 = 1024;
 /// The interval at which a pause checks the stop flag.
 const PAUSE_SLICE: Duration = Duration::from_millis(50);
 
-/// The default for how long a peer may acknowledge nothing before its connection is closed.
+/// The default stall timeout. A connection is closed if the peer sends no TCP acknowledgement for this long.
 pub(super) const STALL: Duration = Duration::from_secs(5);
 
 /// This flag prevents SIGPIPE, which would end a C or C++ program. Rust's `write_vectored` does not set it.
@@ -203,13 +203,13 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     Ok(socket.into())
 }
 
-/// Selects the source address for connecting to `remote`, for a replica that listens on all addresses. `listed` are the addresses of its
-/// host name, and peers accept its messages only from these addresses. `None` leaves the choice to the system.
+/// Selects the source address for a connection to `remote`, or returns `None` to let the system choose. `listed` holds the addresses of
+/// this replica's host name. Peers accept only these source addresses, even if the replica listens on all addresses.
 pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option<Ipv4Addr> {
     let (first, remote) = (real_ip(*listed.first()?), real(remote));
     let any: IpAddr =
         if first.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-    // Connecting a datagram socket sends nothing, and shows the route.
+    // Connecting a UDP socket sends no packet, but reveals which source address the system would use.
     let source = |from: IpAddr| {
         UdpSocket::bind((from, 0)).and_then(|socket| socket.connect(remote).and(socket.local_addr())).ok()
     };
@@ -221,8 +221,8 @@ pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option
     listed.iter().copied().find(fits)
 }
 
-/// Whether `listed` is in a network that is at least as near to `remote` as the network of `usual`. A host name may resolve to another
-/// network here than at the peers, such as to loopback.
+/// Returns whether `listed` is at least as close to `remote` as `usual` is, measured by the common network prefix. The check is needed
+/// because a host name may resolve differently here than at the peers, for example to loopback.
 fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     let common_bits = |ip| match (ip, remote) {
         (IpAddr::V4(ip), IpAddr::V4(remote)) => {
@@ -236,8 +236,8 @@ fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
     listed.is_loopback() == remote.is_loopback() && common_bits(listed) >= common_bits(usual)
 }
 
-/// Makes a connection fail when the peer has acknowledged nothing for `limit`. An idle connection is probed, which also keeps it known to
-/// firewalls. Linux itself would retry for a quarter of an hour. Windows gives up after about 20 s, or ten probes.
+/// Makes a connection fail if the peer sends no TCP acknowledgement for `limit`. Keep-alive probes cover idle connections, and keep
+/// firewalls from dropping them. By default, Linux would retry for 15 minutes. Windows gives up after about 20 s, or ten probes.
 pub(super) fn watch(socket: &mio::net::TcpStream, limit: Duration) {
     let second = Duration::from_secs(1);
     let probes = TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second);

@@ -1,5 +1,4 @@
-//! Peers that are refused because of their certificates: reports to the operator, and open connections after a change of
-//! the settings.
+//! Reports peers whose certificates are rejected, and checks the open connections again after the TLS settings change.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -15,7 +14,7 @@ use crate::types::{Instant, LogLimit};
 #[derive(Debug)]
 pub(super) struct Security {
     tls: Tls,
-    /// The settings that the open connections were last compared with.
+    /// The TLS settings against which the open connections were last checked.
     compared: Arc<Mode>,
     errors: LogLimit<Ipv4Addr>,
 }
@@ -38,7 +37,8 @@ impl Security {
 }
 
 impl PacketService {
-    /// Ends the open connections that changed settings would refuse, if the settings ask for it [TLS-24].
+    /// After the TLS settings change, closes the connections whose peers are no longer accepted. It does nothing unless
+    /// `Tls::set_end_refused` is enabled [TLS-24].
     pub(super) fn end_refused(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         if !self.security.tls.ends_refused() {
             return;

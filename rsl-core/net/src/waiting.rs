@@ -1,5 +1,5 @@
-//! Decides when the packet service needs a *turn*, one pass of its poll loop. The causes are: events of sockets and lanes, wake-ups and
-//! timers.
+//! Decides when the packet service must run a *turn*, which is one pass of its poll loop. A turn is triggered by an I/O event, a wake-up or
+//! a timer.
 
 use std::io;
 use std::time::Duration;
@@ -12,11 +12,13 @@ use super::poller::TOKENS;
 use super::service::PacketService;
 use crate::types::Instant;
 
-/// The longest time for which the poll loop may skip the connections. Offers of lanes have no timer, so they rely on this regular visit.
+/// The longest interval between two scans of all connections. Offers of lanes (faster paths to peers) have no timer of their own, and rely
+/// on this periodic scan.
 const LONGEST_SKIP: Duration = Duration::from_millis(100);
 
-/// The pending work for the next `turn` or `flush`. The log and the application cause more than half of a replica's calls of `turn`. With
-/// many replicas in a process, visiting the connections in those calls would cost a tenth of the processor time in cache misses.
+/// Tracks pending work, so that `turn` and `flush` can skip the connections when there is none. More than half of the calls of `turn` are
+/// triggered by the log or the application. With many replicas in a process, scanning the connections in those calls would waste a tenth of
+/// the processor time on cache misses.
 #[derive(Debug, Default)]
 pub(super) struct Agenda {
     /// A socket or lane is ready, or a setting has changed.
@@ -25,7 +27,8 @@ pub(super) struct Agenda {
     pub(super) has_packets: bool,
     /// The last `turn` or `write` has left work undone, so `turn` must be called again at once.
     pub(super) unfinished: bool,
-    /// The earliest timer of all connections, as of the last write. Only `turn` and submitted packets add timers, and a write follows both.
+    /// The earliest deadline of all connections, computed after each write. It stays current because only `turn` and submitted packets add
+    /// deadlines, and both are followed by a write.
     timer: Option<Instant>,
     /// When `turn` last visited the connections.
     looked_at: Instant,
@@ -50,7 +53,8 @@ impl PacketService {
         is_due
     }
 
-    /// When the next [`turn`](Self::turn) is due without traffic. A past time means at once, `None` means never.
+    /// Returns when [`turn`](Self::turn) must run next, even if no I/O event arrives. A past time means at once, and `None` means that no
+    /// timer is pending.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         if self.agenda.unfinished || self.agenda.has_packets {
@@ -60,7 +64,7 @@ impl PacketService {
         }
     }
 
-    /// Notes the earliest timer, after all queues were written.
+    /// Recomputes the earliest deadline. It is called after all queues have been written.
     pub(super) fn written(&mut self) {
         let mut deadline = self.listener.deadline();
         let mut note = |at: Option<Instant>| deadline = deadline.into_iter().chain(at).min();

@@ -169,9 +169,9 @@ pub unsafe extern "C" fn rsl_replica_backup(
     })
 }
 
-/// Makes the directory of a member of a new set from a backup, and blocks meanwhile. The settings are those with which the member then
-/// starts. Every member is made from the same backup. If restore names logs, the call sets cut to the first position that is left out,
-/// which has to be the same for all members.
+/// Restores a backup into the directory of one member of a new set, and blocks until that is done. Pass the settings with which the member
+/// will start. All members must be restored from the same backup. If restore->logs is set, cut receives the first position that was not
+/// restored, which must be the same for all members.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

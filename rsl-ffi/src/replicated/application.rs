@@ -189,7 +189,7 @@ impl Codec for Command {
     }
 }
 
-/// The answer to a command. A short answer needs no allocation, which another thread would have to free.
+/// The answer to a command. Short answers are stored inline, which avoids allocating on one thread and freeing on another.
 #[derive(Default)]
 pub(super) struct Answer(pub(super) SmallVec<[u8; 32]>);
 
@@ -203,8 +203,8 @@ impl Codec for Answer {
     }
 }
 
-/// A state of the application, or the reason why there is none. The core cannot handle a failure of `create`, or of
-/// `use_version` after a load, so each later use of the state reports that failure.
+/// Holds the application's state, or the error that made it unusable. `rsl-core` cannot handle a failure of `create`, or of `use_version`
+/// after a load. Such an error is therefore stored here, and returned by every later use of the state.
 pub(super) struct Foreign {
     table: Arc<Table>,
     object: Result<Arc<Object>, String>,

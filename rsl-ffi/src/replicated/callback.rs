@@ -55,7 +55,7 @@ impl Inside {
     }
 }
 
-/// A pointer of the application, which the library only gives back.
+/// An opaque pointer from the application. The library only passes it back, and never dereferences it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opaque(*mut c_void);
 
@@ -99,8 +99,8 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
     RSL_E_CALLBACK
 }
 
-/// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. The check is unnecessary if the set
-/// has applied the command before, or if the service declares versions. Since ABI 1.15.
+/// Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0. The check is unnecessary if
+/// the set has applied the command before, or if the service declares versions. Call this only inside apply. Since ABI 1.15.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_is_trusted() -> i32 {
     let mut is_trusted = false;

@@ -20,8 +20,8 @@ use super::waits::LAST_WAIT;
 use crate::fatal::c_text;
 use crate::guard::{Fail, panic_text};
 
-/// A handle of the thread that completes calls. The thread ends when the last clone is dropped, and each call in flight
-/// holds a clone.
+/// A handle to the thread that runs completion callbacks. Each call in flight holds a clone, and the thread exits when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub(super) struct Caller(Arc<Thread>);
 
@@ -38,8 +38,8 @@ pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Op
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
-        // Every call with a completion callback passes here, so reset the result of `rsl_last_wait`. A cancellable call sets it
-        // afterwards.
+        // Reset the result of `rsl_last_wait` here, because every asynchronous call creates a `Done`. Cancellable calls set the result
+        // later.
         LAST_WAIT.set(0);
         Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
     }
@@ -141,8 +141,8 @@ impl Caller {
         Arc::clone(&self.0.stopwatch)
     }
 
-    /// Creates the task that runs a call. It is not a tokio task, because a tokio task cannot start on the caller's thread. The
-    /// future is created inside the task, because a future that is moved in would take up memory twice.
+    /// Creates the task that runs `call`. It uses `async_task`, because a tokio task cannot be polled first on the caller's thread. The
+    /// future is created inside the task, because moving it in would double its memory use.
     fn task<F: Future<Output = Outcome> + Send>(
         self,
         call: impl FnOnce() -> F + Send + 'static,
@@ -151,8 +151,8 @@ impl Caller {
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
-            // This block drops the call before its completion runs, because the call holds the member, and the completion may stop that
-            // member.
+            // Drop the future before running the completion callback. The future holds a reference to the member, and the callback may stop
+            // that member.
             let outcome = {
                 let mut call = pin!(call());
                 poll_fn(|context| {
@@ -296,7 +296,7 @@ impl From<ChangeError> for Outcome {
     fn from(error: ChangeError) -> Outcome {
         match error {
             ChangeError::Write(error) => error.into(),
-            // The failed call may have had an effect: a member that does not answer may have been added as a non-voting member.
+            // A failed change may still have had an effect. For example, an unreachable member may have been added as a non-voting member.
             error => Outcome::failure(RSL_OUTCOME_FAILED, error, false),
         }
     }

@@ -1,4 +1,4 @@
-//! Writes and reads, and the waits for the start and the end.
+//! The functions that write, read, or wait for a replica to become ready or to stop.
 
 use std::ffi::c_void;
 use std::io;
@@ -126,9 +126,9 @@ pub unsafe extern "C" fn rsl_replica_get_write_limit(
     })
 }
 
-/// Replicates commands in this order at less cost than separate writes, and completes with their answers. Only a leader takes them, and
-/// there is no time limit. They are not a transaction: after RSL_OUTCOME_UNKNOWN any prefix of the commands may be applied.
-/// required_version is the highest version that any of them needs. Since ABI 1.16.
+/// Replicates several commands in order, and completes with their answers. This is cheaper than separate writes. The call works only at the
+/// leader, and has no timeout. It is not atomic: after RSL_OUTCOME_UNKNOWN, any prefix of the commands may be applied. required_version is
+/// the highest version that any of the commands needs. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -170,9 +170,8 @@ pub(super) fn lend(
     foreign.state().map(|state| Inside::State.call(|| unsafe { read(ctx.get(), state) }))
 }
 
-/// Calls read, once at most, with a state that contains every write that was answered before this call, at any member. The outcome
-/// then holds the position at which a stream of the later commands starts. Both callbacks get ctx, and run on the completion
-/// thread.
+/// Performs a consistent read. The read callback runs at most once, and sees every write that any member acknowledged before this call. The
+/// outcome holds the position from which later commands can be streamed. Both callbacks receive ctx, and run on the completion thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -236,7 +235,7 @@ pub unsafe extern "C" fn rsl_replica_read_local(
     })
 }
 
-/// Completes when the set works and this member is up to date, or the replica has ended.
+/// Completes when the set is available and this member is up to date. It also completes if the replica stops first.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -31,7 +31,7 @@ pub(super) fn open(table: &Arc<Table>) -> u32 {
     number
 }
 
-/// The most detailed level that a log takes.
+/// Returns the most verbose level that is enabled in any replica's diagnostic log.
 pub(crate) fn wanted_level() -> LevelFilter {
     LOGS.read().values().map(|(level, _)| LevelFilter::from_level(*level)).max().unwrap_or(LevelFilter::OFF)
 }

@@ -25,7 +25,8 @@ pub(super) type Slot = Arc<RwLock<Option<Running>>>;
 /// One member of a set.
 pub struct rsl_replica {
     pub(super) slot: Slot,
-    /// Signals the release of the application. `None` for a member of a test set, because the test set stops its members.
+    /// Signals that the application's `release` callback has returned. It is `None` for a member of a test set, which only the test set
+    /// stops.
     pub(super) released: Option<Arc<Released>>,
 }
 
@@ -136,7 +137,8 @@ pub unsafe extern "C" fn rsl_replica_start(
 }
 
 impl rsl_replica {
-    /// Returns the running member. `inside` is the most restrictive kind of callback from which the call is allowed.
+    /// Returns the running member. Fails if the member is stopped, or if this thread is in a more restrictive kind of callback than
+    /// `inside`.
     pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
         inside.at_most()?;
         check_process()?;

@@ -1,4 +1,4 @@
-//! A whole set inside one test.
+//! Runs all members of a set in one process, for tests.
 
 use std::ffi::{c_char, c_void};
 use std::io;
@@ -20,10 +20,13 @@ use super::types::*;
 use crate::codes::rsl_status;
 use crate::guard::{self, Fail};
 
-/// A test set, whose members run in this process, on loopback and in a temporary directory. They are numbered from 0, and those
-/// numbers are their ids. The set's functions block, for a minute at most in each step, and no callback may call them. A function
-/// that stops members first waits for all other calls on the set. So if a call can finish only after members are stopped, make it
-/// on the handle of a member, not on the set. RSL_E_FAILED means that the test has failed.
+/// A set for tests. Its members run in this process, on loopback and in a temporary directory. Their ids are numbers, starting at 0.
+///
+/// The functions of the set block for at most a minute per step, and must not be called from callbacks. RSL_E_FAILED means that the test
+/// has failed.
+///
+/// A function that stops members first waits for all other calls on the set. To avoid a deadlock, use a member's handle for any call that
+/// can finish only after members have stopped.
 pub struct rsl_test_set {
     set: RwLock<TestSet<Foreign>>,
     /// One slot for each member. A member's handles refer to its slot.
@@ -32,7 +35,7 @@ pub struct rsl_test_set {
     released: Arc<Released>,
 }
 
-/// A guard that puts the running members back into their slots when it is dropped, even after a test operation has failed.
+/// A guard that restores the running members to `rsl_test_set::slots` when it is dropped, even if the test operation has failed.
 struct Emptied<'a>(&'a rsl_test_set);
 
 impl Drop for Emptied<'_> {
@@ -261,8 +264,8 @@ pub unsafe extern "C" fn rsl_test_set_partition(
     })
 }
 
-/// Waits until all running members that are not cut off are up to date, and fails unless view writes the same text for each. It calls view
-/// on this thread.
+/// Checks that all running members have the same state, except those that are cut off. It waits until the members are up to date, calls
+/// view for each of them on this thread, and fails if the texts differ.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -300,8 +303,8 @@ pub unsafe extern "C" fn rsl_test_set_shake(
     })
 }
 
-/// Writes a file for rsl_test_set_check_history, to be kept with the tests: about 70 commands after the present state, with their
-/// answers, digests and some checkpoints. It calls draw on this thread. Since ABI 1.15.
+/// Records a history file for rsl_test_set_check_history. Keep the file with your tests. It holds about 70 commands that start from the
+/// current state, with their answers, digests and some checkpoints. The function calls draw on this thread. Since ABI 1.15.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

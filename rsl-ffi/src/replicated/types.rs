@@ -16,11 +16,11 @@ pub const RSL_E_FAILED: rsl_status = -14;
 pub const RSL_OUTCOME_OK: i32 = 0;
 /// This member does not lead. The outcome names the leader, if one is known.
 pub const RSL_OUTCOME_NOT_LEADER: i32 = 1;
-/// No leader has taken the command in time, or this member has no state yet.
+/// No leader accepted the command before the timeout, or this member has no state yet.
 pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
 /// Too many requests wait.
 pub const RSL_OUTCOME_BUSY: i32 = 3;
-/// The command is too large, its key or retention is invalid, or an operator has had it skipped.
+/// The command is too large, its idempotency key or retention is invalid, or it was skipped on an operator's order.
 pub const RSL_OUTCOME_INVALID: i32 = 4;
 /// Some member lacks the service version that the command needs, or runs a library release that does not support idempotency keys.
 pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
@@ -32,7 +32,7 @@ pub const RSL_OUTCOME_UNKNOWN: i32 = 7;
 pub const RSL_OUTCOME_OUTDATED: i32 = 8;
 /// The request was applied before, and its answer cannot be repeated.
 pub const RSL_OUTCOME_ANSWER_LOST: i32 = 9;
-/// The set has forgotten the client. Its next request needs a higher number than the number in the outcome.
+/// The set no longer has a record of this client. The client's next request number must exceed the field number of the outcome.
 pub const RSL_OUTCOME_FORGOTTEN: i32 = 10;
 /// The state could not be brought up to date in time.
 pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
@@ -72,7 +72,7 @@ pub const RSL_ENTRY_ERROR: i32 = 4;
 /// Level of a log entry: an error that needs an operator.
 pub const RSL_ENTRY_ALERT: i32 = 5;
 
-/// The set can count on the replica.
+/// The replica is healthy and ready.
 pub const RSL_HEALTH_READY: i32 = 0;
 /// The replica waits for something, and a restart would not help.
 pub const RSL_HEALTH_WAITS: i32 = 1;
@@ -111,8 +111,8 @@ pub struct rsl_command {
     pub len: usize,
     /// The position of the command in the log.
     pub position: rsl_position,
-    /// The time of the command's batch, in microseconds since 1970. It advances with each command only for an application that
-    /// keeps time.
+    /// The time of the command's batch, in microseconds since 1970. It advances with each command only if timekeeping is enabled for the
+    /// application; see the advance callback.
     pub time_us: u64,
 }
 
@@ -173,7 +173,7 @@ pub struct rsl_setting {
 pub struct rsl_application {
     /// sizeof(rsl_application).
     pub struct_size: u32,
-    /// The version of this build of the service. The version of the set rises when all members have a higher one.
+    /// The version of this build of the service. The set switches to a higher version once all members support it.
     pub version: u32,
     /// Passed to create, log and release.
     pub ctx: *mut c_void,
@@ -208,8 +208,8 @@ pub struct rsl_application {
     pub destroy_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void)>,
     /// Receives the version of the set: after a load, and before each batch of commands.
     pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
-    /// Receives the time of the set, which applies to any commands that follow. For a state in memory, time is kept only if this
-    /// callback is set.
+    /// Receives the time of the set, which applies to the commands that follow. For a state in memory, setting this callback enables
+    /// timekeeping.
     pub advance: Option<unsafe extern "C" fn(state: *mut c_void, time_us: u64) -> i32>,
     /// Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
     /// calls this after each batch.
@@ -227,10 +227,11 @@ pub struct rsl_application {
     pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
     /// Writes the value of the stored rsl_note with this key, or nothing if there is no such note. A stored value is never empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
-    /// An RSL_STATES code. With 0, checkpoints of a state in memory are not verified by loading them. Since ABI 1.15.
+    /// An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0 disables that verification for a
+    /// state in memory. Since ABI 1.15.
     pub states: u64,
-    /// For the state helpers of the C++ and .NET layers: identifies the method by which they compute the digest. Otherwise 0.
-    /// Since ABI 1.18.
+    /// Identifies the digest algorithm, if a state helper of the C++ or .NET binding computes the digest. Otherwise it is 0. Since ABI
+    /// 1.18.
     pub digest_scheme: u32,
     /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
     /// then ignores the order when it checks that a repeated request has the same command. JSON commands do not need this.
@@ -282,11 +283,11 @@ pub struct rsl_outcome {
     pub commands: *const rsl_command,
     /// The number of commands.
     pub command_count: usize,
-    /// After a read or a stream: the position from which a stream continues.
+    /// The position from which to continue streaming commands. It is set after a read or a stream call.
     pub position: rsl_position,
     /// With RSL_OUTCOME_FORGOTTEN: the number that the client's next request must exceed.
     pub number: u64,
-    /// After a failed write or a change of the leader: the member that leads, or an empty text.
+    /// The id of the leader, or an empty string. It is set after a failed write or a change of the leader.
     pub leader: *const c_char,
     /// Where clients reach the leader, or an empty text.
     pub leader_address: *const c_char,

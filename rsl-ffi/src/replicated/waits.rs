@@ -57,8 +57,8 @@ impl Wait {
         Wait { number, cancelled }
     }
 
-    /// Runs the future that `begin` creates, and returns its outcome, unless the wait is cancelled first. The future is allocated
-    /// only here, because many waits may be cancelled before the completion thread reaches them.
+    /// Runs the future from `begin` and returns its outcome, unless the call is cancelled first. The future is created lazily, because many
+    /// calls may be cancelled before the completion thread starts them.
     pub(super) async fn run<F: Future<Output: Into<Outcome>>>(
         mut self,
         begin: impl FnOnce() -> F,
@@ -76,9 +76,9 @@ impl Wait {
     }
 }
 
-/// Returns the number of this thread's last call that took an rsl_done_fn, for use with rsl_cancel_wait. These calls have a number:
-/// rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. All others have an effect that cannot be
-/// taken back, and give 0. Since ABI 1.17.
+/// Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with rsl_cancel_wait. The cancellable calls
+/// are rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. After any other asynchronous call the
+/// result is 0, because its effect cannot be undone. Since ABI 1.17.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_last_wait() -> u64 {
     LAST_WAIT.get()

@@ -37,7 +37,7 @@ async fn portion(
         outcome.commands.push(applied);
         outcome.answers.push(answer.map(|bytes| Answer(bytes.into())));
         next_positions.push(bindings::named_position(&stream).into());
-        // An error is ignored here, because the next call gets it again.
+        // Add further commands that are ready. A stream error is ignored here, because the next call will return the same error.
         if outcome.commands.len() < PORTION
             && let Poll::Ready(Ok(more)) =
                 std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
@@ -48,10 +48,9 @@ async fn portion(
     Ok(Outcome { next_positions: next_positions.into(), position: position(&stream).into(), ..outcome })
 }
 
-/// Reads the applied commands that start at a position. The outcome holds the commands, their answers, and the next position. If
-/// no command arrives within timeout_ms, the outcome holds no commands. A member keeps only the newest of the commands that it has
-/// applied since it loaded its state; see the setting stream_memory. A member that has not been current for read_timeout gives
-/// RSL_OUTCOME_TIMED_OUT.
+/// Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and the next position. It holds
+/// no commands if none arrives within timeout_ms. A member buffers only recent commands, and none from before it loaded its state; see the
+/// setting stream_memory. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -69,9 +68,9 @@ pub unsafe extern "C" fn rsl_replica_next(
     })
 }
 
-/// Like rsl_replica_next, but falls back to rsl_replica_read in three cases: no position is given, this member no longer has the
-/// command at the position, or the position is from before a recovery or a restore. Give the position of each outcome to the next
-/// call, at any member. The index of such a position also identifies the history of the set. Since ABI 1.16.
+/// Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume. That happens if the position is
+/// NULL, is no longer buffered by this member, or predates a recovery or a restore. Pass the position from each outcome to the next call,
+/// at any member. The field index of that position also identifies the set's history. Since ABI 1.16.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

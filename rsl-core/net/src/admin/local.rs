@@ -60,8 +60,8 @@ impl Drop for LocalServer {
 }
 
 fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Duration) {
-    // The references are weak, so that a connection closes when its thread ends. A tool sees the end of a pipe only when the pipe is
-    // closed.
+    // Hold only weak references, so that a connection closes when its thread exits. A tool that reads from a pipe sees end-of-file only
+    // after the pipe is closed.
     let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
     while let Some(stream) = listener.next(timeout) {
         open.extract_if(.., |(_, thread)| thread.is_finished()).for_each(|(_, thread)| drop(thread.join()));

@@ -1,4 +1,4 @@
-//! The file that stands in the place of the local socket on Windows. It names a pipe and the account that owns it.
+//! The file that replaces the local socket on Windows. It holds the name of a pipe, and the account that owns the pipe.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -34,7 +34,7 @@ impl PipeNote {
 
     fn parse(text: &str) -> Option<PipeNote> {
         let (pipe, owner) = text.strip_suffix('\n')?.split_once('\n')?;
-        // With `..` a name could lead to any file, or to another machine.
+        // Allow only hexadecimal digits after the prefix. A name containing `..` could refer to any file, or to another machine.
         let is_ours = pipe.strip_prefix(PREFIX)?.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_ours.then(|| PipeNote { pipe: pipe.to_owned(), owner: owner.to_owned() })
     }

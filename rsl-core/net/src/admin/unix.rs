@@ -109,7 +109,7 @@ impl Listener {
     }
 }
 
-/// Connects to the socket at `path`. Reads get `timeout`.
+/// Connects to the socket at `path`, and sets `timeout` as the read timeout.
 pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
     address(path)?;
     let stream = UnixStream::connect(path)?;

@@ -16,13 +16,14 @@ use rsl_windows_pipe::Stopper;
 use super::local::ACCEPT_PAUSE;
 use super::pipe_note::{PREFIX, PipeNote};
 
-/// `FILE_SHARE_READ | FILE_SHARE_DELETE`: such an open fails while another handle may write, and keeps writers out.
+/// The share mode `FILE_SHARE_READ | FILE_SHARE_DELETE`. With this mode, opening a file fails while another handle has write access, and no
+/// other writer can open the file afterwards.
 const NO_OTHER_WRITER: u32 = 0x1 | 0x4;
 const ERROR_SHARING_VIOLATION: i32 = 32;
-/// How long the file or the pipe may be busy: with a process that was killed, a virus scanner, or other tools.
+/// How long to retry while the file or the pipe is busy. A killed process, a virus scanner or another tool may still be using it.
 const BUSY: Duration = Duration::from_secs(2);
 
-/// Makes a pipe and names it in the file at `path`, in place of what an earlier process has left there.
+/// Creates a pipe, and writes its name to the file at `path`. Any name that an earlier process left in the file is overwritten.
 pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     let mut drawn = [0; 16];
     getrandom::fill(&mut drawn).map_err(|error| io::Error::other(error.to_string()))?;
@@ -35,7 +36,7 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     Ok((Listener(listener), Entrance { path: path.to_owned(), _held: file, stopper }))
 }
 
-/// Opens the file as its only writer. Fails if the file holds anything other than a note about a pipe.
+/// Opens the file with exclusive write access. Fails if the file holds anything other than a `PipeNote`.
 fn claim(path: &Path) -> io::Result<File> {
     let (mut options, begun) = (options_for(path)?, Instant::now());
     options.write(true).create(true).truncate(false).share_mode(NO_OTHER_WRITER);
@@ -50,7 +51,7 @@ fn claim(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Options that read the file at `path`. Fails if the user has given the name of a pipe instead of a file.
+/// Returns the options for opening `path` for reading. Fails if `path` is the name of a pipe instead of a file.
 fn options_for(path: &Path) -> io::Result<OpenOptions> {
     if let Some(Component::Prefix(prefix)) = path.components().next()
         && matches!(prefix.kind(), Prefix::DeviceNS(name) if name.eq_ignore_ascii_case("pipe"))
@@ -71,7 +72,7 @@ fn is_held(error: &io::Error) -> bool {
 #[derive(Debug)]
 pub(super) struct Entrance {
     path: PathBuf,
-    /// The file stays open for writing. This is how a tool tells it from a leftover file and from a copy.
+    /// The file is kept open for writing, so that a tool can distinguish it from a stale or copied file.
     _held: File,
     stopper: Stopper,
 }
@@ -100,7 +101,7 @@ impl Listener {
     }
 }
 
-/// Connects to the pipe that the file at `path` names. Reads and writes get `timeout`.
+/// Connects to the pipe whose name is stored in the file at `path`, and sets `timeout` for reads and writes.
 pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
     let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "no replica listens there");
     match options_for(path)?.share_mode(NO_OTHER_WRITER).open(path) {

@@ -13,7 +13,7 @@ use crate::queue::{Frame, Packet, SendQueue};
 use crate::types::Instant;
 use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
 
-/// The time for the peer to answer an offer, and then for the first bytes on the lane.
+/// The timeout for each step of a lane's handshake: the peer's reply to the offer, and then the first bytes on the lane.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes read from or written to one lane before the next connection is served.
 const BUDGET: usize = 1024 * 1024;
@@ -22,13 +22,13 @@ const BUDGET: usize = 1024 * 1024;
 /// direction. Other packets use the lane once it works in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The peer has not answered with its address.
+    /// This end has offered the lane, and waits for the peer to reply with its lane address.
     Offered,
     /// This end has offered the lane and has sent its greeting.
     Greeted,
     /// This end has accepted the lane and waits for the greeting.
     Accepted,
-    /// This end has answered the greeting. The next packet shows that the answer has arrived.
+    /// This end has replied to the peer's greeting. The next packet from the peer confirms that the reply has arrived.
     Answered,
     /// The lane works both ways.
     Open,
@@ -46,7 +46,7 @@ pub(crate) struct Attached {
     deadline: Instant,
     decoder: PacketDecoder,
     written: u64,
-    /// The packets that may not have arrived, each with a byte count. A packet has arrived once that many bytes are confirmed.
+    /// The packets in flight, each with the stream offset at which it ends. A packet is removed when the lane confirms that offset.
     unconfirmed: VecDeque<(u64, Packet)>,
     pub(crate) readable: bool,
     pub(crate) writable: bool,

@@ -34,7 +34,7 @@ impl Offers {
         Offers { kind: Some(kind), errors: LogLimit::default() }
     }
 
-    /// The bit that announces these lanes.
+    /// Returns the `Announcement` feature bit for this replica's kind of lane, or 0 if it has no lanes.
     pub(crate) fn feature(&self) -> u64 {
         self.kind.as_ref().map_or(0, LaneKind::feature)
     }
@@ -104,7 +104,7 @@ impl PacketService {
         }
     }
 
-    /// Connects to the end that a peer has created after an offer.
+    /// Handles the peer's reply to a lane offer, by connecting to the peer's end of the lane.
     fn lane_answered(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
         let Some(connection) = self.connection(token) else { return };
         let answered = connection.lane.as_mut().map_or(Ok(()), |lane| lane.answered(now, peer));
@@ -144,7 +144,7 @@ impl PacketService {
         }
     }
 
-    /// Hands a connection whose first bytes are `received` to the trunks of the process, or closes it.
+    /// Turns an accepted connection into a trunk, or closes the connection if that fails. `received` holds the bytes already read.
     pub(crate) fn accept_trunk(&mut self, connection: Connection, received: &[u8]) {
         let remote = connection.remote;
         let accepted = match &self.lanes.kind {
@@ -166,7 +166,7 @@ impl PacketService {
         }
     }
 
-    /// Returns the local address of a lane, if `message` is the first status response to the peer that offered the lane.
+    /// Returns the lane address to attach to `message`. Only the first status response after a peer's lane offer carries an address.
     pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
         match (to, message) {
             (Destination::Connection(ConnectionId(id)), Message::StatusResponse(_))
@@ -178,8 +178,8 @@ impl PacketService {
         }
     }
 
-    /// Returns the `Lanes` to use for a transfer from this learn port, if the packet connection to the same peer has a lane. The lane's
-    /// handshake need not be complete, because a replica fetches the most data right after it has started.
+    /// Returns the `Lanes` for a transfer from the learn port `learn`, if the packet connection to that peer has a lane. A lane that is
+    /// still in its handshake counts too, because a replica fetches the most data right after it starts.
     pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
         let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;

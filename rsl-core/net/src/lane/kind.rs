@@ -10,7 +10,7 @@ use crate::engine::Direction;
 use crate::trunk::Access;
 use crate::wire::Announcement;
 
-/// A replica has lanes of one kind at most.
+/// The provider of a replica's lanes (faster paths to its peers). A replica has at most one provider.
 #[derive(Debug)]
 pub(crate) enum LaneKind {
     /// Lanes that the application provides, such as RDMA.
@@ -19,7 +19,7 @@ pub(crate) enum LaneKind {
 }
 
 impl LaneKind {
-    /// The bit by which replicas announce that they accept such lanes.
+    /// Returns the `Announcement` feature bit that advertises support for this kind of lane.
     pub(crate) const fn feature(&self) -> u64 {
         match self {
             LaneKind::Given(_) => Announcement::LANES,
@@ -27,7 +27,7 @@ impl LaneKind {
         }
     }
 
-    /// Whether this replica offers lanes now. It accepts them in any case.
+    /// Returns whether this replica should offer lanes to its peers. It accepts offers from peers regardless of the result.
     pub(super) fn offers(&self) -> bool {
         match self {
             LaneKind::Given(_) => true,
@@ -35,12 +35,12 @@ impl LaneKind {
         }
     }
 
-    /// Whether a lane may carry the packets of this connection. No lane is encrypted.
+    /// Returns whether this connection may use a lane. Lanes are unencrypted, so a TLS connection may use only trusted lanes.
     pub(super) fn suits(&self, connection: &Connection) -> bool {
         !connection.has_tls() || matches!(self, LaneKind::Given(lanes) if lanes.is_trusted())
     }
 
-    /// Creates one end of a lane for a connection of the replica with the address `local`.
+    /// Creates the local end of a lane for `connection`. `local` is this replica's address.
     pub(super) fn open(&self, local: Ipv4Addr, connection: &Connection) -> io::Result<Box<dyn Lane>> {
         match self {
             LaneKind::Given(lanes) => lanes.open(),

@@ -45,7 +45,7 @@ pub trait Lanes: Debug + Send + Sync {
 /// event when it is worth trying again. Any other error means that the lane has failed. The packets that were not
 /// [`confirmed`](Lane::confirmed) are then sent again over TCP.
 pub trait Lane: Debug + Send {
-    /// What the other end needs to connect.
+    /// Returns the address of this end, which the remote end needs in order to connect.
     fn address(&self) -> LaneAddress;
 
     /// Connects to the other end. Bytes can arrive from now on.
@@ -60,10 +60,10 @@ pub trait Lane: Debug + Send {
     /// The number of written bytes that have arrived at the other end.
     fn confirmed(&self) -> u64;
 
-    /// Takes note that the source has reported an event.
+    /// Called after the lane's event source has reported an event.
     fn notified(&mut self) {}
 
-    /// Takes bytes from the beginning of `buffers` and returns how many.
+    /// Writes bytes from the start of `buffers`, and returns the number of bytes written.
     ///
     /// # Errors
     /// See [`Lane`].

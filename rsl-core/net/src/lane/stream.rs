@@ -17,10 +17,10 @@ pub(crate) struct LaneStream {
     lane: Box<dyn Lane>,
     poll: Poll,
     events: Events,
-    /// The longest wait without progress.
+    /// The timeout for an operation that makes no progress.
     patience: Duration,
     written: u64,
-    /// What is left of the piece that is being read.
+    /// The number of unread bytes in the current length-prefixed piece.
     left: u32,
     has_ended: bool,
 }
@@ -49,7 +49,7 @@ impl LaneStream {
         self.lane.connect(peer)
     }
 
-    /// Repeats `call` until it does not block any more. `check` ends the wait with its error.
+    /// Retries `call` while it returns `WouldBlock`. `check` runs before each attempt, and an error from `check` aborts the wait.
     fn retry<T>(
         &mut self,
         check: &dyn Fn() -> io::Result<()>,

@@ -42,7 +42,7 @@ struct Client {
     since: Instant,
     received: Vec<u8>,
     request: Option<Request>,
-    /// The learner's end of a lane for the answer.
+    /// The address of the lane (a faster path, such as RDMA) that the client has offered for the reply, if any.
     lane: Option<LaneAddress>,
     /// Whether the connection belongs to a member, by its address or by the id in its request.
     is_member: bool,

@@ -24,7 +24,7 @@ pub(super) enum Request {
     Tool(admin::Request),
 }
 
-/// The connection of a learner, with the lane that it has offered.
+/// The transport for a reply: the client's connection, and optionally a faster lane that the client has offered.
 struct Way<'a> {
     stream: &'a TcpStream,
     tls: Option<&'a mut Session>,
@@ -45,7 +45,7 @@ impl Way<'_> {
             }
         };
         send(self.stream, self.tls.as_deref_mut(), &lane_trailer(&lane.address()))?;
-        // The learner sends only the end marker, which signals that it is ready.
+        // Wait until the client is ready. It signals that by sending an end marker over the lane, and sends nothing else.
         lane.read(&mut [0], &|| is_open(self.stream))?;
         self.lane = Some(lane);
         Ok(())
@@ -130,8 +130,8 @@ pub(super) fn answer(
         way.accept(&offered, &*lanes, settings.send_timeout)?;
     }
     for segment in segments {
-        // Report the checkpoint transfer only if the learner can resume it. Such a learner runs this library, and names its set in the
-        // request's checksum field.
+        // Notify `source` of a checkpoint transfer only if the client can resume transfers. Such a client runs this library, and can be
+        // recognized by the set identity in the request's checksum field.
         let lent = Some(message.header())
             .filter(|header| matches!(message, Message::FetchCheckpoint(_)) && header.checksum != 0);
         lent.into_iter().for_each(|header| source.note_sending(header.decree, None));
@@ -142,7 +142,7 @@ pub(super) fn answer(
     }
     way.finish()?;
     tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");
-    // The end of the stream is the end of the answer. A close_notify before it would make a legacy client drop the last
+    // Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy client would then drop the last
     // bytes [TLS-26].
     stream.shutdown(Shutdown::Write)
 }
@@ -165,7 +165,7 @@ fn answer_tool(
     way.stream.shutdown(Shutdown::Write)
 }
 
-/// Sends while the time limit allows it. The time that the application takes between two writes does not count.
+/// A writer that enforces the time limit of a transfer. Time spent in the application between two writes is not counted.
 struct Limited<'a, 'b> {
     way: &'a mut Way<'b>,
     time_limit: TransferLimit,

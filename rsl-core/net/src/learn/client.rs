@@ -139,13 +139,13 @@ pub struct LearnStream {
 enum Offer {
     /// No lane is used. The field holds the bytes of the answer that were already read.
     None(Vec<u8>),
-    /// The server has not answered.
+    /// The client has offered a lane, and waits for the server's reply.
     Offered(Box<LaneStream>),
     Accepted(Box<LaneStream>),
 }
 
 impl LearnStream {
-    /// The same stream without a time limit, whose reads time out after `look`.
+    /// Removes the overall time limit of the stream, and sets the timeout of each read to `look`.
     pub(crate) fn polled(mut self, look: Duration) -> io::Result<LearnStream> {
         self.stream.set_read_timeout(Some(look))?;
         self.time_limit = TransferLimit::new(Duration::MAX, MIN_RATE);
@@ -173,7 +173,7 @@ impl LearnStream {
         }
     }
 
-    /// Reads whether the server accepts the lane.
+    /// Reads the start of the reply, which shows whether the server has accepted the offered lane.
     fn settle(&mut self) -> io::Result<()> {
         let mut start = [0; LANE_TRAILER];
         let mut filled = 0;
@@ -261,7 +261,7 @@ pub fn open_with(
     open_through(server, request, timeouts, canceller, tls, None)
 }
 
-/// Like [`open_with`]. The answer takes one of these lanes, if the server accepts it.
+/// Like [`open_with`], but offers the server a lane from `lanes`. If the server accepts, the reply arrives over that lane.
 pub fn open_through(
     server: SocketAddrV4,
     request: &Message,

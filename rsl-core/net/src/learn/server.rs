@@ -81,8 +81,9 @@ pub trait LearnSource: Send + Sync + 'static {
     /// leadership [WIRE-34].
     fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes>;
 
-    /// The log segments to send for `decree`. They begin in the oldest served file with a vote for `decree`, at the last such vote, and
-    /// reach to the end of the last served file. The result is empty if no served file has such a vote [WIRE-35].
+    /// Returns the log segments to send, from `decree` to the end of the last served file. The first segment is in the oldest served file
+    /// that contains `decree`, and starts at that file's last vote for `decree`. The result is empty if no served file contains `decree`
+    /// [WIRE-35].
     fn votes(&self, decree: Decree) -> Vec<Segment>;
 
     /// Like [`votes`](Self::votes), but each file is opened when it is reached. A long log then does not use up the
@@ -94,16 +95,17 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, decree: Decree) -> Option<Segment>;
 
-    /// Answers a request that resumes the copy of a checkpoint. Returns the 16 bytes that are sent instead of the part already copied, and
-    /// the rest of the file [XFER-55].
+    /// Handles a request to resume a checkpoint transfer. Returns a 16-byte prefix and the rest of the file. The prefix is sent in place of
+    /// the part that the client already has [XFER-55].
     fn rest_of_checkpoint(&self, _request: &Header) -> Option<([u8; 16], Segment)> {
         None
     }
 
-    /// Called with `None` when the transfer of a checkpoint begins. Called again when it ends, with whether the whole checkpoint was sent.
+    /// Called when a checkpoint transfer starts, and again when it ends. `_is_whole` is `None` at the start. At the end, it tells whether
+    /// the whole checkpoint was sent.
     fn note_sending(&self, _decree: Decree, _is_whole: Option<bool>) {}
 
-    /// Whether the sender of this FetchVotes or FetchCheckpoint gets anything. By default everybody does.
+    /// Returns whether to serve this FetchVotes or FetchCheckpoint request. By default, all requests are served.
     fn serves(&self, _request: &Header) -> bool {
         true
     }
@@ -121,7 +123,8 @@ pub trait LearnSource: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Like [`administer`](Self::administer), which it calls by default, for a source that logs who has asked.
+    /// Like [`administer`](Self::administer), but also receives a description of the sender for logging. The default implementation calls
+    /// `administer`.
     ///
     /// # Errors
     /// Like [`administer`](Self::administer).
@@ -310,7 +313,7 @@ impl Shared {
     }
 }
 
-/// The place of a connection among those being answered. Dropping it releases the place, however the thread ends.
+/// A guard for a connection that is being served. Dropping the guard frees the connection's slot, even if its thread panics.
 pub(super) struct Slot {
     pub(super) shared: Arc<Shared>,
     pub(super) number: u64,
@@ -324,8 +327,8 @@ impl Drop for Slot {
     }
 }
 
-/// Runs `body` on a new thread, or on one of the worker threads that replicas on event loops share. `last` is dropped after everything that
-/// refers to the source.
+/// Runs `body` on one of the shared `workers`, or on a new thread if there are none. The thread drops its references to `source` before it
+/// drops `last`.
 pub(super) fn run_answer(
     source: Arc<dyn LearnSource>,
     workers: Option<&Arc<Workers>>,
@@ -344,8 +347,8 @@ pub(super) fn run_answer(
     }
 }
 
-/// Starts a thread. `last` is dropped after everything that refers to the source, because the source keeps the
-/// directory locked.
+/// Runs `body` on a new thread. The thread drops its references to `source` before it drops `last`, because `source` keeps the directory
+/// locked.
 pub(crate) fn spawn(
     name: &'static str,
     source: Arc<dyn LearnSource>,

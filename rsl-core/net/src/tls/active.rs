@@ -13,8 +13,8 @@ use super::verifier::configurations;
 use super::x509::expiry;
 use super::{Thumbprint, TlsError};
 
-/// While the certificates have a problem, they are reloaded and the problem is reported at this interval, in seconds. The cause may be
-/// outside their source, such as a missing system root or a missing permission to use a key.
+/// The interval, in seconds, for reloading and reporting certificates that have a problem. They are reloaded even if unchanged, because the
+/// cause may be external, such as a missing system root or a missing permission to use a key.
 const RETRY: u64 = 60;
 
 /// The source, the certificates and the policy behind the current TLS settings.
@@ -24,7 +24,7 @@ pub(super) struct Active {
     /// A hash of the content of the source. `None` if the source could not be read.
     digest: Option<Thumbprint>,
     loaded: UnixTime,
-    /// Whether the source no longer has a certificate for this process, so that the earlier certificates stay in use.
+    /// Whether the last reload found no certificate for this process, so that the previous certificates are still in use.
     is_stale: bool,
     certificates: Certificates,
     policy: Arc<Policy>,
@@ -51,7 +51,8 @@ impl Active {
         Ok(Mode::Tls { client, server, policy: Some(Arc::clone(&self.policy)), expires })
     }
 
-    /// Reads the source if it has changed, and chooses this process's certificate again. Returns whether the mode changes.
+    /// Reloads the certificates if they have changed, and selects this process's certificate again. Returns whether the TLS configuration
+    /// must be rebuilt.
     pub(super) fn refresh(&mut self, now: UnixTime) -> bool {
         let is_reloaded = self.reload(now);
         let candidates = candidates(&self.policy.rules, &self.certificates);
@@ -89,7 +90,8 @@ impl Active {
         if candidates(&rules, &found).is_empty() {
             let error = no_certificate(&rules, &self.source, &found);
             tracing::error!(%error, "the earlier TLS certificates stay in use");
-            // New revocation lists, and new certificates with a listed subject, take effect even before the source is repaired.
+            // Keep the previous certificates, but merge in the new certificates and revocation lists. They then take effect even before the
+            // certificate source is repaired.
             let own = &mut self.certificates.own;
             own.retain(|earlier| found.own.iter().all(|new| new.cert[0] != earlier.cert[0]));
             own.extend(found.own);

@@ -173,7 +173,8 @@ impl<'a> Search<'a> {
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let (issuer, is_root) = (parsed(der)?, self.trust.is_root(der));
         self.check_alone(&issuer)?;
-        // Windows knows more extensions than we do, and whoever has installed a root has accepted the root's extensions.
+        // Skip the check for unknown critical extensions in a root. Windows supports more extensions than this library, and installing a
+        // root implies accepting its extensions.
         if !is_root {
             check_understood(&issuer)?;
         }
@@ -185,7 +186,8 @@ impl<'a> Search<'a> {
                 constraints.value.ca
                     && constraints.value.path_len_constraint.is_none_or(|most| below <= most as usize)
             }
-            // Old roots have no basic constraints. Many self-signed member certificates, whose keys this process has, lack them too.
+            // Old roots have no basic constraints, but may still issue certificates. Many self-signed member certificates have none either,
+            // so a root whose key this process holds is accepted only if it has X.509 version 1.
             Ok(None) => self.trust.roots.contains(der) || (is_root && issuer.version() == X509Version::V1),
             Err(_) => false,
         };
@@ -211,7 +213,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks name constraints with `webpki`, which applies them only together with its other rules.
+    /// Checks name constraints by running the full chain validation of `webpki`, which offers no separate check for them.
     fn check_names(&self, path: &[&CertificateDer<'_>]) -> Result<(), webpki::Error> {
         let roots = [webpki::anchor_from_trusted_cert(path[path.len() - 1])?];
         let between: Vec<CertificateDer<'_>> =

@@ -91,8 +91,8 @@ impl CertificateSource {
 pub(super) struct File {
     path: PathBuf,
     bytes: io::Result<Vec<u8>>,
-    /// Whether only revocation lists are taken from the file. This is set for unknown file names, so that `root.pem.old` is no longer
-    /// trusted.
+    /// Whether only revocation lists are read from the file. This is set for unrecognized file names, so that a certificate renamed to
+    /// `root.pem.old` is no longer trusted.
     lists_only: bool,
 }
 
@@ -100,7 +100,7 @@ fn read_directory(directory: &Path) -> io::Result<Content> {
     let (mut files, mut skipped) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        // Editors, copying programs and macOS keep data of their own under such names.
+        // Editors, copying programs and macOS store their own data in files whose names begin with a dot.
         let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
         let is_resource_fork =
             path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"));
@@ -188,7 +188,8 @@ impl FromStr for CertificateSource {
 pub(super) enum Content {
     Files {
         files: Vec<File>,
-        /// Files with unknown names and no revocation list. They may have held a list before.
+        /// The files that were skipped because they have an unrecognized name and hold no revocation list. Such a file may have held a
+        /// revocation list earlier.
         skipped: Vec<PathBuf>,
     },
     #[cfg(windows)]
@@ -196,8 +197,8 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// A hash that changes with the content. File dates and lengths would miss changes: both can stay the same when a file is replaced by a
-    /// copy, and never change when its permissions are repaired.
+    /// Returns a hash of the content, for detecting changes. Modification times and sizes are not enough: they can stay the same when a
+    /// file is replaced by a copy, or when its permissions are fixed.
     pub(super) fn digest(&self) -> Thumbprint {
         match self {
             Content::Files { files, skipped } => {
@@ -230,11 +231,11 @@ impl Content {
 pub(super) struct Certificates {
     /// Certificates with their private keys. Each chain starts with this process's certificate.
     pub(super) own: Vec<Arc<CertifiedKey>>,
-    /// Self-signed certificates of others.
+    /// The self-signed certificates for which this process has no private key.
     pub(super) roots: Vec<CertificateDer<'static>>,
     /// Self-signed certificates whose private keys are in the source. That alone does not make them trusted when a peer presents them.
     pub(super) own_roots: Vec<CertificateDer<'static>>,
-    /// All other certificates, which may sign those of peers.
+    /// The certificates that are not self-signed. They may be the issuers of peers' certificates.
     pub(super) intermediates: Vec<CertificateDer<'static>>,
     pub(super) lists: Lists,
     /// The files with keys or certificates that cannot be used, and why.
@@ -323,7 +324,7 @@ impl Found {
     }
 }
 
-/// The certificate and those that lead to its root. The root itself is not sent.
+/// Builds the chain to send to peers: `leaf`, followed by its intermediate issuers. The root is left out.
 fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![leaf.clone()];
     while chain.len() < MAX_CHAIN {

@@ -55,7 +55,8 @@ impl Identity {
 /// Changes to the usual certificate.
 pub type Adjust = fn(&mut CertificateParams);
 
-/// A key whose signatures have no leading zero byte in either number. The chain engine of Wine 8 rejects the others.
+/// A key that retries signing until neither integer of the signature has a leading zero byte. The chain engine of Wine 8 rejects shorter
+/// signatures.
 struct FullLength(KeyPair);
 
 impl PublicKeyData for FullLength {
@@ -70,7 +71,8 @@ impl PublicKeyData for FullLength {
 
 impl SigningKey for FullLength {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        // The public key is a tag and two numbers. A number with its highest bit set needs one more byte, for the sign.
+        // Compute the longest encoding of a signature integer. The public key consists of a tag and two integers of the same size, and DER
+        // adds a sign byte if the highest bit is set.
         let longest = self.der_bytes().len() / 2 + 1;
         loop {
             // In DER: a sequence of two integers, each with its length in its second byte.
@@ -119,7 +121,7 @@ impl Authority {
             Some(parent) => parameters.signed_by(&key, &parent.issuer).unwrap(),
             None => parameters.self_signed(&key).unwrap(),
         };
-        // Else rcgen refuses to sign a list that the certificate does not allow.
+        // Clear the key usages, because rcgen would refuse to sign a revocation list if they do not allow that.
         parameters.key_usages.clear();
         Authority {
             issuer: Issuer::new(parameters, key),
@@ -171,7 +173,7 @@ impl Authority {
     }
 }
 
-/// Settings that show `own` and accept the certificates with these two thumbprints, whatever signed them.
+/// Returns TLS settings that present `own`, and accept `own` and `other` by thumbprint, regardless of their issuer.
 pub fn pinned(own: &Identity, other: &Identity) -> (Tls, Place) {
     let place = Place::new();
     place.write("own.pem", own.both());

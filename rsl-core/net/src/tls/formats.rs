@@ -25,21 +25,21 @@ pub(super) enum Item {
     Certificate(CertificateDer<'static>),
     Key(Arc<dyn SigningKey>),
     List(Box<List>),
-    /// Why a part cannot be used.
+    /// A part of the file that cannot be used, with its type and the reason.
     Unusable(Kind, String),
 }
 
-/// What an unusable part is.
+/// The type of an item that could not be decoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     List,
     /// A key or a certificate.
     Other,
-    /// The content does not show what the part is. Only the file name can indicate that.
+    /// The type cannot be determined from the content. Only the file name can indicate it.
     Unknown,
 }
 
-/// Everything in a file. A part that cannot be used does not hide the others.
+/// Decodes all items in a file. An unusable item does not keep the other items from being returned.
 pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
     let text = ascii(bytes);
     if text.contains(BEGIN) {
@@ -55,7 +55,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
     objects(path, &der, Kind::Unknown)
 }
 
-/// Whether [`decode`] may find a revocation list. It is cheap for other files.
+/// Returns whether the file may contain a revocation list. For files without one, this check is cheaper than [`decode`].
 pub(super) fn has_list(bytes: &[u8]) -> bool {
     ascii(bytes).contains("-----BEGIN X509 CRL") || CertificateRevocationList::from_der(bytes).is_ok()
 }
@@ -75,8 +75,8 @@ fn base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text.split_whitespace().collect::<String>().as_bytes()).ok()
 }
 
-/// Reads what follows `-----BEGIN `. Line ends and indentation are ignored. The PEM readers of other crates skip a section that does not
-/// start its line or is cut short, and a revocation list must not get lost like that.
+/// Parses one PEM section, starting after `-----BEGIN `. Line ends and indentation are ignored. Other crates' parsers skip a section that
+/// is truncated or starts in the middle of a line, so they could silently lose a revocation list.
 fn section(path: &Path, text: &str) -> Vec<Item> {
     let (label, rest) = text.split_once(DASHES).unwrap_or((text, ""));
     let kind = match label {
@@ -96,7 +96,7 @@ fn section(path: &Path, text: &str) -> Vec<Item> {
     }
 }
 
-/// Reads objects in DER form that follow each other.
+/// Decodes a sequence of concatenated DER objects.
 fn objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
     let mut items = Vec::new();
     loop {
@@ -149,7 +149,8 @@ fn key(key: &PrivateKeyDer<'_>) -> Item {
     any_supported_type(key).map_or_else(|_| Item::Unusable(Kind::Other, reason.to_owned()), Item::Key)
 }
 
-/// The certificates and lists of a PKCS#7 file, as Windows exports chains. They are the two tagged fields of its signed data.
+/// Extracts the certificates and revocation lists from a PKCS#7 file, the format in which Windows exports chains. They are in the two
+/// tagged fields of the SignedData structure.
 fn pkcs7<'a>(file: &Any<'a>) -> Option<Vec<&'a [u8]>> {
     let (rest, kind) = Any::from_ber(file.data).ok()?;
     kind.as_oid().ok().filter(|kind| *kind == OID_PKCS7_ID_SIGNED_DATA)?;

@@ -36,7 +36,7 @@ pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<
     found
 }
 
-/// The certificate to show.
+/// The certificate that this process presents to its peers.
 #[derive(Debug)]
 pub(super) struct Choice {
     pub(super) own: Arc<CertifiedKey>,
@@ -44,11 +44,12 @@ pub(super) struct Choice {
     pub(super) flaw: Option<String>,
 }
 
-/// Chooses the first candidate that peers with the same settings accept both now and after [`MARGIN`]. If there is none, chooses the least
-/// flawed candidate.
+/// Selects the first certificate that is acceptable both now and after [`MARGIN`], assuming that the peers also use `policy`. If there is
+/// none, selects the least flawed candidate.
 pub(super) fn choose(candidates: &[Arc<CertifiedKey>], policy: &Policy, now: UnixTime) -> Option<Choice> {
     let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + MARGIN);
-    // Without validation, peers accept an expired certificate. That is better than a valid one that they refuse.
+    // Rank by acceptance first, and by validity second. Peers that do not validate chains accept an expired certificate, which is then a
+    // better choice than a valid certificate that they reject.
     let rank = |own: &Arc<CertifiedKey>| {
         [now, soon].map(|time| (refusal(own, policy, time).is_some(), !is_valid(own, time)))
     };

@@ -14,11 +14,11 @@ pub(super) fn password() -> String {
 
 pub(super) struct Content {
     pub(super) keys: Vec<PrivateKeyDer<'static>>,
-    /// In DER form.
+    /// The certificates, in DER form.
     pub(super) certificates: Vec<Vec<u8>>,
 }
 
-/// An archive starts with its version, 3. A key starts with 0 or 1.
+/// Returns whether `der` is a PKCS#12 archive. An archive starts with the version number 3, whereas a key starts with 0 or 1.
 pub(super) fn is_archive(der: &[u8]) -> bool {
     Any::from_ber(der).is_ok_and(|(_, sequence)| sequence.data.starts_with(&[2, 1, 3]))
 }

@@ -33,7 +33,7 @@ pub(super) struct Rules {
     pub(super) subjects: Vec<Option<SubjectRule>>,
     pub(super) validate_chain: bool,
     pub(super) check_revocation: bool,
-    /// Whether a thumbprint alone is enough.
+    /// Whether a peer is accepted by its thumbprint alone, without matching a subject rule.
     pub(super) consider_thumbprints: bool,
 }
 
@@ -89,13 +89,14 @@ impl Policy {
             let trust = SystemTrust::new(engine.clone(), certificates.intermediates.clone());
             return Policy { rules, validator: Validator::Windows(trust) };
         }
-        // Peers do not send their root, and it may be the issuer that a subject rule requires.
+        // Subject rules need the system roots too. The required issuer may be a root, and peers do not send their root certificate.
         let needs_roots = rules.validate_chain || rules.subjects.iter().any(Option::is_some);
         let roots = if needs_roots { system() } else { Vec::new() };
         Policy { rules, validator: Validator::Files(Trust::new(certificates, roots)) }
     }
 
-    /// Returns the rule that accepts the certificate, or why none does. `sent`: the other certificates of the peer [TLS-17].
+    /// Returns the name of the rule that accepts `certificate`, or the reason for rejecting it. `sent` holds the other certificates that
+    /// the peer has sent [TLS-17].
     pub(super) fn judge(
         &self,
         certificate: &CertificateDer<'_>,
@@ -149,7 +150,7 @@ impl Policy {
             let is_listed = |issuer: &[u8]| {
                 issuer != &certificate[..] && rule.issuers.iter().any(|named| named.names(issuer))
             };
-            // A certificate names its issuer, but only the signature proves it [TLS-18] [HARD-714].
+            // Verify the issuer's signature, because a certificate can claim any issuer name [TLS-18] [HARD-714].
             let is_issued = match &self.validator {
                 Validator::Files(trust) => (sent.iter().chain(trust.issuers_of(&parsed)))
                     .any(|issuer| is_listed(issuer) && is_signed_by(certificate, issuer)),

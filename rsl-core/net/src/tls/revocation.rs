@@ -1,4 +1,4 @@
-//! Revocation lists from files. All lists of an issuer count, whatever their version, age and order [TLS-19].
+//! Checks certificates against revocation lists from files. All lists of an issuer apply, regardless of version, age and order [TLS-19].
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub(super) struct List {
     issuer: Name,
     /// The date and number of the list. A later list has a greater value.
     edition: (i64, Option<BigUint>),
-    /// The part of the issuer's certificates that the list covers. `None`: all.
+    /// The issuing distribution point, which limits the list to some of the issuer's certificates. `None` means that it covers all of them.
     scope: Option<Vec<u8>>,
     is_delta: bool,
     reasons: HashMap<BigUint, ReasonCode>,
@@ -69,7 +69,7 @@ impl List {
         self.signer.get().is_some_and(|signer| signer == key.raw)
     }
 
-    /// Whether this list releases a certificate that `earlier` has on hold.
+    /// Returns whether this list lifts the hold that the list `earlier` has placed on the certificate `serial`.
     fn releases(&self, earlier: &List, serial: &BigUint) -> bool {
         self.edition > earlier.edition
             && match self.reasons.get(serial) {
@@ -83,12 +83,12 @@ impl List {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     pub(super) usable: Vec<Arc<List>>,
-    /// Files that should hold a list and cannot be read, with the reasons. Such a list could revoke any certificate.
+    /// The revocation list files that cannot be read, each with the reason. An unreadable list might revoke any certificate.
     pub(super) unusable: Vec<String>,
 }
 
 impl Lists {
-    /// Carries over the lists of `earlier` that are missing here, if `from` returns true for their file.
+    /// Copies revocation lists from `earlier`, and skips duplicates. The predicate `from` selects the lists by their file path.
     pub(super) fn keep(&mut self, earlier: &Lists, from: impl Fn(&Path) -> bool) {
         for list in earlier.usable.iter().filter(|list| from(&list.path)) {
             if !self.usable.iter().any(|known| known.der == list.der) {
@@ -97,8 +97,8 @@ impl Lists {
         }
     }
 
-    /// Fails when a list names the certificate, or when a list that could name it cannot be used. `namesakes` are the local certificates
-    /// with the name of the issuer: an authority that has changed its key signs lists with each key.
+    /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `namesakes` are the local certificates with the
+    /// same subject as `issuer`. They are needed because an authority that has rotated its key signs lists with each key.
     pub(super) fn check(
         &self,
         certificate: &X509Certificate<'_>,

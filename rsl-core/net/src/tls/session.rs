@@ -73,7 +73,7 @@ impl Session {
         Some(format!("certificate {} of {subject:?}", super::Thumbprint::sha1(certificate)))
     }
 
-    /// Whether a new connection would accept this peer.
+    /// Returns whether the peer's certificate is still accepted under the TLS settings in `mode`.
     pub(crate) fn is_accepted(&self, mode: &Mode) -> bool {
         let Mode::Tls { policy, .. } = mode else { return false };
         let Some([certificate, chain @ ..]) = self.connection.peer_certificates() else { return false };
@@ -110,7 +110,7 @@ impl Session {
         }
     }
 
-    /// Reads decrypted bytes. 0: the peer has ended the stream, with a close_notify or without [TLS-27].
+    /// Reads decrypted bytes. Returns 0 when the peer has closed the stream, with or without a close_notify [TLS-27].
     pub(crate) fn read(&mut self, socket: &mut (impl Read + Write), buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.connection.reader().read(buffer) {
@@ -140,8 +140,8 @@ impl Session {
         self.flush_if_possible(socket)
     }
 
-    /// Encrypts bytes. Returns how many; 0 while too many wait for the socket. The bytes of one call share no record with
-    /// those of another.
+    /// Encrypts bytes into the send buffer. Returns the number of bytes consumed, which is 0 while the buffer is full. Each call starts a
+    /// new TLS record.
     pub(crate) fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.connection.writer().write_vectored(slices)
     }

@@ -57,7 +57,7 @@ pub enum TlsError {
     Unusable(#[from] rustls::Error),
 }
 
-/// All rules for accepting peers, in the form that the named settings supply.
+/// All rules for accepting peers, as passed to [`Tls::set_accepted`].
 #[derive(Clone, Copy, Debug)]
 pub struct Accepted<'a> {
     /// The thumbprints of the accepted certificates. This process presents the first of them for which it has the private key.
@@ -72,7 +72,7 @@ pub struct Accepted<'a> {
     pub check_revocation: bool,
 }
 
-/// What a new connection uses.
+/// The TLS configuration for new connections.
 #[derive(Clone, Debug)]
 pub(crate) enum Mode {
     /// TLS was never requested, or was turned off.
@@ -137,8 +137,8 @@ impl Tls {
         PROCESS.clone()
     }
 
-    /// Connections with configurations of your own. They decide which certificate is shown and which peers are accepted. The client gets
-    /// the address of the server as the server name.
+    /// Creates settings from your own rustls configurations, which decide which certificate is presented and which peers are accepted. The
+    /// client uses the server's address as the server name.
     #[must_use]
     pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
         Tls::with(Mode::Tls { client, server, policy: None, expires: None })
@@ -261,9 +261,9 @@ impl Tls {
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
-    /// Accepts peers whose certificate has one of two subjects and was issued by one of the listed certificates. A subject
-    /// counts only together with its list of thumbprints, which semicolons separate. `consider_thumbprints`: a
-    /// thumbprint of [`set_thumbprints`](Self::set_thumbprints) alone is enough, too.
+    /// Accepts peers by the subject and the issuer of their certificate. `a` and `b` each hold a subject, and the thumbprints of its
+    /// allowed issuers, separated by semicolons. If `consider_thumbprints` is true, peers that match
+    /// [`set_thumbprints`](Self::set_thumbprints) are accepted too.
     ///
     /// If peers are also accepted by thumbprint, a malformed entry in a list of issuers is only logged and skipped, because the legacy
     /// library relies on the thumbprints in that case [HARD-708].
@@ -286,8 +286,8 @@ impl Tls {
         })
     }
 
-    /// Replaces what [`set_thumbprints`](Self::set_thumbprints) and [`set_subjects`](Self::set_subjects) have set, by lists of any
-    /// length.
+    /// Sets all rules for accepting peers, with any number of thumbprints and subjects. They replace the rules from
+    /// [`set_thumbprints`](Self::set_thumbprints) and [`set_subjects`](Self::set_subjects).
     ///
     /// # Errors
     /// As with [`set_thumbprints`](Self::set_thumbprints).
@@ -313,8 +313,8 @@ impl Tls {
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
-    /// Applies a change, or leaves everything as it is. With `turns_off`, the change also ends the mode in which all connections are
-    /// refused.
+    /// Applies the rules that `new` returns. On failure, working TLS settings stay in force; if there are none, all connections are
+    /// refused. `turns_off` allows a switch from that refusing mode to unencrypted connections.
     fn change(
         &self,
         turns_off: bool,

@@ -25,7 +25,7 @@ pub enum ThumbprintError {
     Character {
         /// The text of the thumbprint.
         text: String,
-        /// The character in words.
+        /// A readable description of the invalid character.
         what: String,
         /// The position of the character, counted from 1.
         position: usize,
@@ -71,8 +71,8 @@ impl Thumbprint {
         text.split(';').map(str::parse).collect()
     }
 
-    /// Parses a thumbprint that a service passes to a setter. The legacy library takes every text of 40 or 41 bytes: it drops the 41st,
-    /// such as a line end, and reads characters other than hexadecimal digits as 0. So a placeholder names no certificate and does no harm
+    /// Parses a thumbprint as leniently as the legacy library, which accepts any text of 40 or 41 bytes. A 41st byte, such as a line end,
+    /// is dropped, and non-hexadecimal characters are read as 0. A placeholder text is therefore harmless: it matches no certificate
     /// [HARD-705].
     ///
     /// # Errors
@@ -112,8 +112,8 @@ fn hash<const N: usize>(algorithm: &'static digest::Algorithm, bytes: &[u8]) -> 
 impl FromStr for Thumbprint {
     type Err = ThumbprintError;
 
-    /// Takes the digits as tools print them: with colons or spaces between them, after openssl's `SHA1 Fingerprint=`, and with the
-    /// invisible mark that the certificate window of Windows puts in front.
+    /// Parses a thumbprint as tools print it. The parser ignores colons, spaces, openssl's prefix `SHA1 Fingerprint=`, and the invisible
+    /// character that the Windows certificate dialog adds.
     fn from_str(text: &str) -> Result<Thumbprint, ThumbprintError> {
         let label = text
             .split_once('=')

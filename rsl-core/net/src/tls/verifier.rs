@@ -38,21 +38,22 @@ impl Verifier {
         let thumbprint = Thumbprint::sha1(certificate);
         let now = Instant(0) + self.started.elapsed();
         if self.accepted.lock().allows(now, thumbprint).is_some() {
-            // A warning as in the legacy library, whose operators look for it [TLS-21].
+            // Log this as a warning, because the legacy library does so and operators search for it [TLS-21].
             tracing::warn!(%thumbprint, rule, ?role, "TLS peer accepted");
         }
         Ok(())
     }
 }
 
-/// Extracts only the public key. With the whole certificate, rustls would refuse version 1 and unknown critical extensions, even where a
-/// thumbprint is all that counts [TLS-20].
+/// Extracts the public key for signature checks. Given the whole certificate, rustls would reject X.509 version 1 and unknown critical
+/// extensions, even if the peer is accepted by thumbprint alone [TLS-20].
 fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
     let parsed = parse(certificate).ok_or(CertificateError::BadEncoding)?;
     Ok(parsed.public_key().raw.to_vec().into())
 }
 
-/// The signature checks that rustls requires of both clients and servers: the owner of a certificate proves that it has the key [TLS-16].
+/// Implements the signature checks for both the client and the server verifier. They prove that the peer has the private key of its
+/// certificate [TLS-16].
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -64,7 +65,7 @@ macro_rules! signatures {
             let key = public_key(certificate)?;
             let key =
                 webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-            // A scheme of TLS 1.2 does not name the curve, so it has several algorithms.
+            // A TLS 1.2 signature scheme does not specify the curve, so try every algorithm of the scheme.
             let schemes = self.provider.signature_verification_algorithms.mapping.iter();
             schemes
                 .filter(|(scheme, _)| *scheme == signature.scheme)
@@ -130,8 +131,8 @@ fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// The configurations of both roles. TLS 1.2 for legacy peers, 1.3 for others; no resumption, so that every connection is
-/// judged [TLS-12] [TLS-15].
+/// Builds the client and server configurations. They use TLS 1.2 with legacy peers, and TLS 1.3 otherwise. Session resumption is off, so
+/// that every connection verifies the peer's certificate [TLS-12] [TLS-15].
 pub(super) fn configurations(
     own: Arc<CertifiedKey>,
     policy: Arc<Policy>,

@@ -18,8 +18,8 @@ use super::files::Certificates;
 use super::policy::PeerRole;
 use crate::types::{Instant, LogLimit};
 
-/// The longest wait for a download, during which the thread of the handshake does nothing else. Windows completes the download afterwards
-/// and keeps the result. The revocation lists of this process's issuer were already fetched when its certificate was chosen.
+/// The timeout for downloads during chain validation, which block the handshake's thread. After a timeout, Windows finishes the download
+/// and caches the result. The revocation lists for this process's own issuer are fetched earlier, when its certificate is selected.
 const DOWNLOAD: Duration = Duration::from_secs(2);
 
 /// The certificates of a store.
@@ -43,7 +43,8 @@ impl Store {
         Thumbprint::sha256(&self.0.iter().map(CertContext::as_der).collect::<Vec<_>>().concat())
     }
 
-    /// The certificates whose keys can be used, and all others as possible issuers: the engine does not search every store.
+    /// Splits the store into certificates with a usable private key, and all others. The others are kept as possible issuers, because the
+    /// Windows chain engine does not search every store.
     pub(super) fn decode(&self) -> Certificates {
         let own = |context: &CertContext| {
             // Acquire the key without a prompt, because a service has no interactive user.
@@ -63,7 +64,8 @@ impl Store {
     }
 }
 
-/// Judges chains as the legacy library does, with the roots, issuers and revocation lists that Windows has or fetches.
+/// Validates certificate chains through Windows, as the legacy library does. Windows supplies or downloads the roots, issuers and
+/// revocation lists.
 #[derive(Debug)]
 pub(super) struct SystemTrust {
     engine: Engine,
@@ -105,7 +107,8 @@ impl SystemTrust {
         self.chain(certificate, sent, role, now, false).ok()?.issuer()
     }
 
-    /// Checks trust, time, purpose and revocation. A list that cannot be fetched is a warning [TLS-19].
+    /// Checks the chain's trust, validity period, purpose and revocation. If a revocation list cannot be fetched, it only logs a warning
+    /// [TLS-19].
     pub(super) fn validate(
         &self,
         certificate: &CertificateDer<'_>,

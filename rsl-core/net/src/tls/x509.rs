@@ -45,7 +45,7 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
             let (units, []) = bytes.as_chunks() else { return None };
             units.iter().map(|unit| char::from_u32(u32::from_be_bytes(*unit))).collect()
         }
-        // Programs write UTF-8 or Latin-1 in these string types, and not T.61.
+        // In practice, these string types contain UTF-8 or Latin-1 rather than T.61.
         Tag::T61String | Tag::VisibleString => Some(
             String::from_utf8(bytes.to_vec())
                 .unwrap_or_else(|_| bytes.iter().copied().map(char::from).collect()),
@@ -54,8 +54,8 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     }
 }
 
-/// The simple display name, as Windows chooses it: common name, else unit, organization, e-mail address, the first
-/// alternative e-mail address, else the first attribute. Of a repeated attribute, only the first value counts.
+/// Returns the certificate's simple display name, as Windows computes it. This is the first value found among: common name, organizational
+/// unit, organization, e-mail address, alternative e-mail address, and any other attribute.
 pub(super) fn display_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let subject = certificate.subject();
     let mail = alternative_names(certificate).iter().find_map(|name| match name {
@@ -108,7 +108,8 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
 /// Whether the certificate is a root. Equal subject and issuer are not enough: an authority that changes its key signs the new key with the
 /// old key, under the same name.
 pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
-    // With RSA-PSS or an unusual RSA key size, ring cannot tell a wrong signature from a length of salt or key that it does not support.
+    // A failed verification is inconclusive for RSA-PSS and unusual RSA key sizes. The `ring` crate reports an unsupported salt or key
+    // length with the same error as a wrong signature.
     let is_unusual = certificate.signature_algorithm.algorithm == OID_PKCS1_RSASSAPSS
         || matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if !(2048..=8192).contains(&key.key_size()));
     is_self_issued(certificate)

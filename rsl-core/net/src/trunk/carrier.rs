@@ -1,4 +1,4 @@
-//! The socket of a trunk, as a client of an event loop.
+//! Reads and writes the socket of a trunk, on an event loop.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddrV4;

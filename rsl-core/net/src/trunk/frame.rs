@@ -1,4 +1,4 @@
-//! The bytes on a trunk: a hello from the end that has connected, then frames in both directions [V7-28].
+//! The wire format of a trunk. The connecting side sends a hello message, and then both sides send frames [V7-28].
 
 use std::io;
 
@@ -6,7 +6,8 @@ use bytes::{Buf, BufMut};
 
 use crate::wire::LaneAddress;
 
-/// The prefix of the hello and of a lane address. Read as the length of a packet, it exceeds every limit.
+/// The prefix of a hello message and of a lane address. It cannot be mistaken for a packet header, because it would encode a length above
+/// every limit.
 const MAGIC: &[u8; 8] = b"RSLTRUNK";
 /// The size of a frame without its payload.
 const HEADER: usize = 20;
@@ -15,12 +16,12 @@ pub(super) const MOST_BYTES: usize = 64 * 1024;
 /// The length field of the frame that closes a lane.
 const CLOSES: u32 = u32::MAX;
 
-/// The first bytes on a trunk. They name a lane of the receiver.
+/// Encodes the hello message that opens a trunk. `lane` is the number of a lane at the receiver.
 pub(super) fn hello(lane: u64) -> Vec<u8> {
     [*MAGIC, lane.to_le_bytes()].concat()
 }
 
-/// The lane that a hello names, and the bytes after it.
+/// Parses a hello message. Returns its lane number and the remaining bytes.
 pub(super) fn read_hello(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (lane, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
     Some((u64::from_le_bytes(*lane), rest))
@@ -44,14 +45,14 @@ pub(super) fn read_address(address: &LaneAddress) -> Option<(u64, u64)> {
     Some((numbers.get_u64_le(), numbers.get_u64_le()))
 }
 
-/// A piece of one lane.
+/// A chunk of data for one lane, which is the stream of one pair of replicas on a trunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame<'a> {
     /// The number by which the receiver knows the lane.
     pub(super) lane: u64,
     /// The number of bytes that the sender has read from this lane so far.
     pub(super) read: u64,
-    /// The next bytes of the lane, perhaps none. `None` closes the lane.
+    /// The payload, which may be empty. `None` closes the lane.
     pub(super) bytes: Option<&'a [u8]>,
 }
 

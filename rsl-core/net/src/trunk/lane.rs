@@ -21,7 +21,7 @@ pub(super) struct TrunkLane {
     trunks: Arc<Trunks>,
     /// The replica's handle on its event loop.
     place: Place,
-    /// A random number: whoever knows it can send on the lane.
+    /// The id of the lane. It is random, because anyone who knows it can send on the lane.
     number: u64,
     /// The local and the remote address of the packet connection. They are set only at the end that offers the lane.
     path: Option<(Ipv4Addr, SocketAddrV4)>,
@@ -66,7 +66,7 @@ impl Lane for TrunkLane {
             table.connect(self.number, peer, Some(trunk));
             return Ok(());
         }
-        // Connect to the peer's packet port. The peer hands the connection over to its process, so trunks need no port of their own.
+        // Connect to the peer's packet port. The peer recognizes the connection as a trunk, so trunks need no port of their own.
         let socket = TcpStream::from_std(limits::open_reserved(|| socket::connect(local, remote))?);
         let place = self.place.beside();
         let trunk = table.add_trunk(place.clone(), Some(route), frame::hello(peer));
@@ -93,7 +93,7 @@ impl Lane for TrunkLane {
     }
 }
 
-/// The events of a lane come from the event loop itself, not from the system.
+/// Registers only the client to notify. A lane has no socket of its own, so its events come from the event loop, not from the system.
 impl Source for TrunkLane {
     fn register(&mut self, _: &Registry, token: Token, _: Interest) -> io::Result<()> {
         self.trunks.table.lock().set_owner(self.number, Some((self.place.clone(), token)));

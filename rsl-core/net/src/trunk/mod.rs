@@ -31,10 +31,11 @@ use self::table::Table;
 use super::lane::Lane;
 use crate::threads::event_loop::Place;
 
-/// A process with fewer replicas offers no lanes: their packets could seldom share a write, so a trunk would only be a detour.
+/// The minimum number of replicas in a process for it to offer trunks. With fewer replicas, packets could seldom share a write, so a trunk
+/// would only add overhead.
 pub const FEWEST_REPLICAS: usize = 8;
 
-/// The trunks of a runtime. Two runtimes count as two processes.
+/// All trunks of one runtime. Two runtimes in the same process are treated as separate processes.
 pub struct Trunks {
     /// A random id that distinguishes this process from others.
     id: u64,
@@ -74,7 +75,7 @@ fn random() -> io::Result<u64> {
     getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
 }
 
-/// How one replica uses the trunks of its process.
+/// A replica's handle to the trunks of its process.
 #[derive(Debug)]
 pub(super) struct Access {
     trunks: Arc<Trunks>,
@@ -99,7 +100,7 @@ impl Access {
         Ok(Box::new(TrunkLane::new(Arc::clone(&self.trunks), self.place.clone(), random()?, path)))
     }
 
-    /// Takes over an unregistered connection to the replica, whose first bytes are `received`.
+    /// Turns an accepted connection into a trunk. `socket` must not be registered with a poller. `received` holds the bytes already read.
     ///
     /// # Errors
     /// When `received` does not name a lane that waits for a trunk. Only the member that has offered the lane knows its number.

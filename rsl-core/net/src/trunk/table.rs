@@ -1,7 +1,6 @@
-//! All lanes and trunks of a process: their buffers and the flow control. It touches no socket.
+//! The buffers and flow control of all trunks in a process, and of the lanes (streams) on them. This module does no I/O.
 //!
-//! A trunk is always read, whatever its lanes do, so that a replica that is paused holds up no other. Each lane has a flow-control window
-//! instead.
+//! Each lane has its own flow-control window. A trunk's socket can therefore always be read, and a paused replica blocks no other replica.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice, Read as _};
@@ -12,14 +11,16 @@ use mio::Token;
 use super::frame::{Frame, MOST_BYTES};
 use crate::threads::event_loop::Place;
 
-/// The maximum number of bytes on a lane that the other end has not read yet. It is about what the buffers of a socket grow to [V7-28].
+/// The flow-control window: the maximum number of bytes that are written to a lane but not yet read. It roughly matches the largest size of
+/// socket buffers [V7-28].
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
-/// A lane adds at most this many bytes to one write of its trunk, because the packets of all other lanes wait behind these bytes.
+/// The maximum number of bytes that one lane may add to a single write of its trunk. This limits how long the lane delays other lanes.
 pub(super) const SHARE: usize = 256 * 1024;
 /// The largest capacity that the empty buffer of a lane keeps.
 const KEPT_BUFFER: usize = 16 * 1024;
 
-/// Why a lane on a trunk cannot be used. These errors cause no warning, because a trunk that ends is reported once for all its lanes.
+/// The reason why a lane on a trunk cannot be used. These errors are not logged as warnings, because a closed trunk is reported once for
+/// all its lanes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLane {
     #[error("the lane or its trunk has ended")]
@@ -41,8 +42,8 @@ impl From<NoLane> for io::Error {
     }
 }
 
-/// Where a trunk leads. Lanes share a trunk only if their connections have the same addresses, so that no set depends on a network that it
-/// does not use otherwise.
+/// The remote process of a trunk, with the local and remote IP address. Connections share a trunk only if their routes are equal, so that a
+/// trunk never moves a set's traffic to a different network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {
     process: u64,
@@ -76,7 +77,7 @@ struct Trunk {
     route: Option<Route>,
     /// The encoded frames that wait to be written to the trunk's socket.
     out: Vec<u8>,
-    /// How often the carrier has taken `out`.
+    /// The number of times that the `Carrier` has taken the buffer `out` for writing.
     round: u64,
     /// The lanes that must wait, because they have already added `SHARE` bytes to `out`.
     blocked: Vec<u64>,
@@ -86,11 +87,11 @@ struct Trunk {
 /// One end of a lane.
 #[derive(Debug, Default)]
 struct End {
-    /// The event-loop client to notify when it should retry reading or writing.
+    /// The event-loop client to notify when this end becomes readable or writable.
     owner: Option<(Place, Token)>,
     /// The lane number of the remote end.
     peer: u64,
-    /// Whether the lane still waits for a trunk. It will use the trunk on which the first frame of the offering end arrives.
+    /// Whether the lane is waiting to be assigned to a trunk. It is assigned to the trunk on which the peer's first frame arrives.
     is_waiting: bool,
     trunk: Option<TrunkId>,
     has_ended: bool,
@@ -101,7 +102,7 @@ struct End {
     /// `written` counts the bytes written at this end. `confirmed` counts those that the remote end has read.
     written: u64,
     confirmed: u64,
-    /// The trunk's `round` at this lane's last write, and the number of bytes that the lane added in that round.
+    /// The pair `(round, bytes)`: this lane last wrote during that `Trunk::round`, and added that many bytes in that round.
     share: (u64, usize),
 }
 
@@ -142,7 +143,7 @@ impl End {
 }
 
 impl Table {
-    /// Creates an end that is not connected.
+    /// Creates the local end of a lane, which is not connected yet.
     pub(super) fn add_end(&mut self, lane: u64) {
         self.ends.insert(lane, End::default());
     }
@@ -151,7 +152,8 @@ impl Table {
         self.ends.entry(lane).and_modify(|end| end.owner = owner);
     }
 
-    /// Sets the lane number of the remote end. If `trunk` is `None`, the lane waits until the remote end sends a frame on some trunk.
+    /// Connects `lane` to the remote lane `peer`. If `trunk` is `None`, the lane will use the trunk on which the peer's first frame
+    /// arrives.
     pub(super) fn connect(&mut self, lane: u64, peer: u64, trunk: Option<TrunkId>) {
         self.ends.entry(lane).and_modify(|end| (end.peer, end.is_waiting) = (peer, true));
         trunk.into_iter().for_each(|trunk| self.bind(lane, trunk));
@@ -218,7 +220,8 @@ impl Table {
         }
         let count = end.inbox.read(buffer)?;
         end.read += count as u64;
-        // Usually the next answer reports how much was read. Send an empty frame only if a quarter of the window is unreported.
+        // Window updates normally travel with outgoing data. Send an empty frame as an update only when the unreported bytes reach a
+        // quarter of the window.
         if end.read - end.reported >= WINDOW / 4
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
@@ -244,7 +247,7 @@ impl Table {
         self.trunks.iter().find(|(_, trunk)| trunk.route == Some(route)).map(|(id, _)| *id)
     }
 
-    /// Hands the frames for the next write to the carrier, in exchange for its empty buffer.
+    /// Swaps the trunk's pending output with the empty `buffer`, and wakes the lanes that were waiting to write.
     pub(super) fn take_output(&mut self, id: TrunkId, buffer: &mut Vec<u8>) {
         assert!(buffer.is_empty(), "the last write is complete");
         let Some(trunk) = self.trunks.get_mut(&id) else { return };
