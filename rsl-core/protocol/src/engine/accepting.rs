@@ -29,8 +29,8 @@ impl Engine {
         if self.proposer.is_relinquishing() || self.cx.stopped {
             return;
         }
-        // The connection of the last accepted vote. Of several votes on one connection only the last one is
-        // answered [PROTO-80] [HARD-327].
+        // Tracks the connection that still needs an acknowledgement. If consecutive votes arrive on one connection, only the last vote is
+        // acknowledged [PROTO-80] [HARD-327].
         let mut unanswered: Option<Origin> = None;
         let mut accepted_any = false;
         while let Some(CachedVote { from, at, vote, was_kept }) = batch.pop_front() {
@@ -52,8 +52,8 @@ impl Engine {
             } else if place == Place::Next {
                 if position.is_same(&current) && !vote.same_value(&self.cx.accepted) {
                     if position.ballot < self.cx.promised {
-                        // The accepted vote may be synthetic (a filler that this replica made while catching up), and hold the value of a
-                        // later primary [XFER-16].
+                        // The mismatch need not be a conflict. While catching up, this replica may have logged a synthetic vote, which
+                        // holds a later primary's value under the old ballot [XFER-16].
                         self.out.answer_not_accepted(&self.cx, &from, self.acceptor.payload());
                     } else {
                         // The sender has proposed two values under one ballot [DEC-21].
@@ -96,8 +96,8 @@ impl Engine {
         }
     }
 
-    /// Whether the replica has to wait for its log before it accepts or proposes another vote. Otherwise the waiting records would fill the
-    /// memory, or a due checkpoint would never start, because the vote after the checkpoint's decree has to be durable first [XFER-34].
+    /// Returns true if pending log writes must finish before the replica accepts or proposes another vote. Waiting bounds the memory that
+    /// those writes use. It also lets a due checkpoint start, because the entry after the checkpoint must be durable first [XFER-34].
     pub(super) fn has_log_backlog(&self) -> bool {
         self.cx.log.pending_len() > self.cx.settings.max_cache_len
             || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
@@ -152,9 +152,9 @@ impl Engine {
             return;
         }
         if self.cx.role == Role::Initializing {
-            // A candidate that is not ahead of this replica has found a majority without the source of this replica's transfer. That source
-            // is not needed, so this replica abandons the transfer. If each member in turn waited for a silent source, no majority would
-            // ever be free to elect a primary [XFER-53].
+            // If the candidate is not ahead of this replica, it has reached a majority without the member that this replica is fetching
+            // from. The fetch is then unnecessary, so cancel it. Otherwise an unresponsive source could block one member after another, and
+            // no majority would ever be free to elect a primary [XFER-53].
             let is_level = position.decree <= decree && position.ballot > self.cx.promised;
             if is_level
                 && !self.must_relearn()
@@ -162,8 +162,8 @@ impl Engine {
             {
                 self.initialize();
             }
-            // The legacy library forgets a Prepare that arrives during a status round, and so does a set that still
-            // uses the legacy elections [V7-57].
+            // Buffer the Prepare until the status round ends. A set that still uses legacy elections drops it, as the legacy library
+            // does [V7-57].
             if newest.is_linked || self.cx.settings.fast_failover {
                 self.leadership.keep_rival(&self.cx, from, &prepare);
                 // The candidate may have been down when this round began, and the round may need its answer.
@@ -191,14 +191,14 @@ impl Engine {
             return;
         }
         let claim = Claim::Position(position);
-        // With several votes in flight, a refusing member may never reach the newest vote, although the primary needs
-        // that member for a majority. So the refusal of any vote in flight counts.
+        // Act on the refusal of any vote in flight, not only the newest. The refusing member may never reach the newest vote, and the
+        // primary may need that member for a majority.
         let is_in_flight =
             self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
         let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
         let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
-        // As in the legacy library, a primary steps down at the first refusal of a vote in flight. With fast fail-over the primary stays,
-        // because the pre-vote might keep every other member from taking its place.
+        // As in the legacy library, a primary steps down when a member first refuses a vote in flight. With fast fail-over it does not,
+        // because the pre-vote might prevent the election of a successor.
         let gives_way = !is_late
             && !self.cx.settings.fast_failover
             && !self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal);
@@ -218,8 +218,8 @@ impl Engine {
         if position.decree <= self.cx.accepted.decree() && position.ballot <= self.cx.promised {
             return;
         }
-        // A member's first refusal makes this replica step down or raise its promise. If that refusal turns out to be wrong, the engine
-        // ignores the member's further refusals as long as a majority answers [HARD-391].
+        // This replica trusts a member's first refusal, and steps down or raises its promise. If that refusal proves wrong, later refusals
+        // from the same member are ignored as long as a majority replies [HARD-391].
         if self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal) {
             if matches!(self.cx.role, Role::Primary | Role::Preparing) {
                 self.on_objection(header.member, claim);
@@ -230,16 +230,16 @@ impl Engine {
         if position.decree > self.cx.accepted.decree() {
             self.initialize();
         } else {
-            // Promises the ballot to its owner, as if the owner's Prepare had arrived. The record uses the refusal's protocol version
-            // [WIRE-108].
+            // Promise the higher ballot, as if a Prepare for it had arrived. The log record uses the protocol version of the
+            // refusal [WIRE-108].
             let header = Header { decree: self.cx.accepted.decree(), checksum: 0, payload: 0, ..*header };
             self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
             self.become_secondary();
         }
     }
 
-    /// ACCEPT: accepts a vote for the same decree or the next one. A vote for the next decree proves that the
-    /// previous one has passed (is committed) [PROTO-66]. A linked vote says what has passed [V7-15].
+    /// ACCEPT: accepts a vote for the current or the next decree. Without pipelining, a vote for the next decree implies that the previous
+    /// decree is committed [PROTO-66]. A linked (pipelined) vote states the last committed decree explicitly [V7-15].
     pub(super) fn accept(&mut self, vote: Vote, received_at: Option<Instant>) {
         let is_linked = vote.is_linked();
         assert!(
@@ -289,8 +289,8 @@ impl Engine {
         let mut seq = self.append(Record::Vote(vote.clone()), new_log);
         if replaces_values(&self.cx, &vote) {
             RareBranch::ValuesReplaced.reached();
-            // This record is the only evidence that the votes which it replaces are invalid. It is written twice, so that it survives the
-            // loss of a disk page [V7-21].
+            // Write the record twice, so that it survives the loss of a disk page. No other record shows that the replaced votes are
+            // invalid [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
         self.membership.note_defunct(
@@ -324,8 +324,8 @@ impl Engine {
         if ballot > self.cx.promised {
             let checkpoint = self.checkpoints.current().0;
             if checkpoint >= self.cx.accepted.decree() && checkpoint > Decree::ZERO {
-                // A checkpoint that is ahead of the log was copied [XFER-27]. A legacy replica would crash at
-                // every start if a record covered by that checkpoint had a higher ballot [HARD-368].
+                // A copied checkpoint is ahead of the log [XFER-27], so log the promise under a decree after the checkpoint. A legacy
+                // replica would crash at every start if a record covered by the checkpoint had a higher ballot [HARD-368].
                 prepare.header.decree = prepare.header.decree.max(checkpoint.next());
             }
             self.append(Record::Prepare(prepare), None);
@@ -339,7 +339,7 @@ impl Engine {
         seq
     }
 
-    /// RAISE: raises the promised ballot, and gives its owner time before the next election [PROTO-69].
+    /// RAISE: raises the promised ballot. Also postpones this replica's next election, so that the candidate has time to win [PROTO-69].
     fn raise_promise(&mut self, ballot: Ballot) {
         if ballot > self.cx.promised {
             self.cx.promised = ballot;
@@ -347,8 +347,8 @@ impl Engine {
         }
     }
 
-    /// PASS: `vote` is chosen (committed), and the application executes it. A decree may pass twice; decree 0
-    /// is not executed [PROTO-70] [PROTO-134].
+    /// PASS: commits `vote` and hands it to the application. A second call for the same decree does not execute it again, and decree 0 is
+    /// never executed [PROTO-70] [PROTO-134].
     pub(super) fn pass(&mut self, vote: Vote, mut tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let decree = vote.decree();
         let version = vote.version();
@@ -375,9 +375,9 @@ impl Engine {
         }
     }
 
-    /// At a secondary, passes (commits) the votes that the primary has reported as chosen. A vote that ends a configuration or a leadership
-    /// does not pass here. The newest vote also waits while a checkpoint is due, because the checkpoint needs the vote that follows the
-    /// saved state.
+    /// On a secondary, commits the votes that the primary has reported as chosen. Votes that change the configuration or give up leadership
+    /// are excluded. While a checkpoint is due, the newest vote is excluded too, because a checkpoint must include the entry that follows
+    /// its state.
     pub(super) fn pass_chosen(&mut self) {
         let position = self.cx.accepted.position();
         let Some(chosen) = self.window.chosen_under(position.ballot) else {

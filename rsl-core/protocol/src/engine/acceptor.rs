@@ -16,23 +16,22 @@ use crate::wire::{Header, Named, PrepareAccepted, Vote, VoteContent};
 /// How far a ballot id may be above every known one. An honest candidate adds one [HARD-306].
 const BALLOT_MARGIN: u32 = 1 << 20;
 
-/// A message that only reports its sender's position raises this replica's next ballot by at most this much
-/// [HARD-306].
+/// The maximum amount by which a purely informational message, such as a status reply, can raise this replica's next ballot [HARD-306].
 const HINT_MARGIN: u32 = 1 << 10;
 
 /// The highest ballot id that this replica accepts or chooses [HARD-306].
 pub(super) const MAX_BALLOT_ID: u32 = 1 << 31;
 
-/// A positive answer that the protocol allows, and that waits for the application's consent [PROTO-85].
+/// An acknowledgement or a promise that is sent only after the application has approved it [PROTO-85].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PositiveAnswer {
     /// A `VoteAccepted` for the vote at `vote`.
     Vote { to: Origin, vote: Position, relinquish: bool },
-    /// A `PrepareAccepted` for the Prepare at `prepare`. `newest` is the candidate's newest vote.
+    /// A `PrepareAccepted` reply. `prepare` holds the decree and ballot of the Prepare, and `newest` is the candidate's newest vote.
     Promise { to: Origin, prepare: Position, newest: Newest },
 }
 
-/// What the acceptor keeps beside the accepted vote and the promise.
+/// The acceptor's state, except for the accepted vote and the promised ballot, which are in `Context`.
 #[derive(Debug)]
 pub(super) struct Acceptor {
     /// When `accepted` was received or proposed; `None` if it was read from the log at startup.
@@ -86,7 +85,8 @@ impl Acceptor {
         self.vote_payload
     }
 
-    /// Whether a message with this ballot may be handled. Notes the ballot, so that a candidate can outbid it [HARD-306].
+    /// Validates the ballot of a message, and returns false if the message must be dropped. Also tracks the highest ballot seen, so that
+    /// this replica can choose a higher one as a candidate [HARD-306].
     pub(super) fn check_ballot(
         &mut self,
         cx: &Context,
@@ -166,8 +166,8 @@ impl Acceptor {
         self.answer_positively(cx, out, answer, Question::AcceptMessage { from, cookie })
     }
 
-    /// Sends the answer if the application allows it, or asks the application first [PROTO-85]. Returns true if
-    /// an election has to follow.
+    /// Sends `answer` once the application has approved it, either by its global flag or by replying to `question` [PROTO-85]. Returns true
+    /// if the caller must start an election.
     pub(super) fn answer_positively(
         &mut self,
         cx: &Context,
@@ -186,7 +186,8 @@ impl Acceptor {
         false
     }
 
-    /// The application has said whether an answer may be sent. Returns true if an election has to follow.
+    /// Handles the application's decision on a pending reply, and sends the reply if it is approved. Returns true if the caller must start
+    /// an election.
     pub(super) fn on_consent(
         &mut self,
         cx: &Context,
@@ -197,8 +198,8 @@ impl Acceptor {
         self.questions.remove(&question).is_some_and(|answer| consents && self.deliver(cx, out, answer))
     }
 
-    /// Sends a positive answer, unless the state has changed while the application was asked.
-    /// Returns true if it acknowledges a vote that gives up leadership, so that an election has to follow.
+    /// Sends an acknowledgement or a promise, unless it became stale while it awaited the application's approval. Returns true if the
+    /// primary steps down with the acknowledged vote, in which case the caller must start an election.
     fn deliver(&mut self, cx: &Context, out: &mut Emitter, answer: PositiveAnswer) -> bool {
         match answer {
             PositiveAnswer::Vote { to, vote, relinquish } => {
@@ -219,7 +220,7 @@ impl Acceptor {
                 }
             }
             PositiveAnswer::Promise { to, prepare, newest } => {
-                // The promise must still be the newest, and cover every accepted decree [PROTO-15].
+                // Reply only if this replica has promised no higher ballot since, and the candidate's log is still not behind [PROTO-15].
                 if cx.promised == prepare.ballot && !newest.is_behind(&cx.newest()) {
                     let header = Header { decree: prepare.decree, ..cx.own_header(prepare.ballot) };
                     let vote = reported_vote(cx, &newest);
@@ -230,8 +231,8 @@ impl Acceptor {
         false
     }
 
-    /// Whether the answer to a heartbeat may count as a new acknowledgement of the primary's vote for `decree`. If so,
-    /// notes the time of that acknowledgement.
+    /// Returns true if the reply to a heartbeat may also acknowledge the primary's vote for `decree`. In that case, updates the time of the
+    /// last acknowledgement.
     pub(super) fn renew_acknowledgement(&mut self, cx: &Context, decree: Decree) -> bool {
         let holds = cx.accepted.position() == Position::new(decree, cx.promised)
             && cx.log.all_durable()
@@ -244,8 +245,7 @@ impl Acceptor {
         holds
     }
 
-    /// Why this replica has sent no acknowledgement lately. `None` if it acknowledges votes and its log does not delay the
-    /// acknowledgements.
+    /// Returns the reason why this replica has not acknowledged a vote recently, or `None` if it acknowledges votes without delay.
     pub(super) fn silence(&self, cx: &Context, now: Instant) -> Option<Unready> {
         let is_recent = |at: Instant| now.since(at) < cx.lately();
         if cx.log.first_pending().is_some_and(|(_, since)| !is_recent(since)) {
@@ -276,8 +276,8 @@ impl Acceptor {
     }
 }
 
-/// Whether a primary may overcome this refusal by choosing a higher ballot. The refusing member must not be ahead in the log. Its promise
-/// must not be far above this replica's, because such jumps could use up the ballot numbers.
+/// Returns true if the primary may respond to `refusal` by raising its own ballot. The refusing member's log must not be ahead. Its
+/// promised ballot must not be far higher either, because large jumps could exhaust the ballot numbers.
 pub(super) fn can_outbid(cx: &Context, refusal: Position) -> bool {
     refusal.decree <= cx.accepted.decree() && refusal.ballot.id <= cx.promised.id.saturating_add(HINT_MARGIN)
 }

@@ -120,7 +120,7 @@ impl Bootstrapping {
         unknown && self.staged.is_some() && !self.persisting
     }
 
-    /// The driver has written checkpoint 0, or has failed to. Returns the configuration and the vote to start from.
+    /// Handles the result of writing checkpoint 0. On success, returns the initial configuration and the initial vote.
     pub(super) fn end_persisting(
         &mut self,
         cx: &Context,

@@ -75,7 +75,7 @@ impl Engine {
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
                 self.consider_candidacy();
             }
-            // A primary is active, and a member claims to be ahead. The next status round asks again.
+            // Wait for the next status round, because a primary is active and a member claims to be ahead.
             RoundOutcome::UpToDate { is_led: true } if !self.leadership.election_is_due(&self.cx) => {}
             RoundOutcome::UpToDate { .. } if let Some(waited) = self.wait_for_votes_in_flight() => {
                 RareBranch::AwaitedDisks.reached();
@@ -92,9 +92,8 @@ impl Engine {
         }
     }
 
-    /// How long this replica has waited for the votes before its first cached vote; `None` if it should stop waiting.
-    /// The missing votes may still be in flight, and no member can serve them before they are on its disk. An election
-    /// ends the wait [PROTO-79].
+    /// Returns how long this replica has waited for the gap before its first cached vote to close, or `None` if it should stop waiting.
+    /// Waiting helps because other members can serve the missing votes only after persisting them. An election ends the wait [PROTO-79].
     fn wait_for_votes_in_flight(&self) -> Option<Duration> {
         let first = self.acceptor.cache().first()?;
         let waited = self.cx.now.since(first.at);

@@ -29,8 +29,7 @@ const NEXT_CHECKPOINT_PERCENT: u32 = 20;
 /// The longest pause after failed copies. The first pause is one query interval, and each further one is twice
 /// as long [HARD-390].
 const COPY_PAUSE: Duration = Duration::from_secs(60);
-/// A primary saves a checkpoint itself when it has failed to copy one this often, and has more log files than
-/// this [HARD-390].
+/// A primary saves a checkpoint itself once `COPY_ATTEMPTS` copies have failed and it has more than `MAX_LOGS` log files [HARD-390].
 const COPY_ATTEMPTS: u32 = 3;
 const MAX_LOGS: usize = 10;
 
@@ -60,14 +59,14 @@ pub(super) struct Checkpointing {
     ordered: Option<Decree>,
     /// The primary has said that it is this secondary's turn to save.
     has_turn: bool,
-    /// This secondary has used its turn to save, and has yet to tell the primary. Otherwise a member that always has a save due would keep
-    /// the turn for ever.
+    /// Set when this secondary has finished a save and must return its permission to save to the primary. Returning the permission prevents
+    /// a member that always has a save due from starving the others.
     gives_turn_back: bool,
-    /// The last executed decree, and when the application was last seen to advance, to save or to have no work.
+    /// The last executed decree, and the last time at which the application was making progress, saving or idle.
     progress: (Decree, Instant),
     /// The oldest save runs in the background, while the application continues to execute.
     is_aside: bool,
-    /// The saves that the application is working on, in order.
+    /// The decrees of the checkpoints that the application is saving, oldest first.
     saving: VecDeque<Decree>,
     /// When the oldest save began.
     saving_since: Instant,
@@ -85,7 +84,7 @@ pub(super) struct Checkpointing {
     copying: Option<FetchId>,
     /// The number of failed copies in a row.
     copy_failures: u32,
-    /// The source of the last copy. It is avoided after a failure.
+    /// The address that the last checkpoint was requested from. After a failed copy, other sources are preferred.
     copy_source: Option<SocketAddrV4>,
     /// No copy starts before this time.
     copy_after: Instant,
@@ -143,7 +142,7 @@ impl Checkpointing {
         self.current.is_some()
     }
 
-    /// An operator wants a checkpoint of this decree or a later one. The order does not affect automatic checkpoints.
+    /// Records an operator's request for a checkpoint at decree `at` or later. Automatic checkpoints are not affected.
     pub(super) fn want(&mut self, at: Decree) {
         if self.current().0 < at && self.allowed {
             self.ordered = Some(at);
@@ -162,7 +161,7 @@ impl Checkpointing {
         self.copy_at
     }
 
-    /// The lowest decree for the pending checkpoint, if one may be saved now.
+    /// Returns the lowest decree for which a checkpoint is requested. Returns `None` while saving is disabled or waits for a retry.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
         let waits = self.retry_at.is_some_and(|at| now < at);
         self.save_at().into_iter().chain(self.ordered).min().filter(|_| self.allowed && !waits)
@@ -172,7 +171,7 @@ impl Checkpointing {
         !self.saving.is_empty()
     }
 
-    /// Whether the application executes nothing at present, because it saves.
+    /// Returns true if saving a checkpoint currently blocks the application's execution.
     pub(super) fn stops_execution(&self) -> bool {
         self.saving.len() > usize::from(self.is_aside)
     }
@@ -216,7 +215,8 @@ impl Checkpointing {
         })
     }
 
-    /// Like [`offered`](Self::offered), for a member that cannot begin without a checkpoint.
+    /// Like [`offered`](Self::offered), but falls back to the newest checkpoint if none is offered. A new member needs a checkpoint to
+    /// start.
     pub(super) fn offered_to_newcomer(&self, cx: &Context) -> LogRange {
         let offered = self.offered(cx);
         if offered.checkpointed_decree > Decree::ZERO {
@@ -238,8 +238,8 @@ impl Checkpointing {
         cx.role == Role::Primary && !cx.decides_alone() && !cx.settings.stores_state && !self.saves_itself
     }
 
-    /// The other members save the state after this decree. A primary copies that checkpoint, so that it need not stop for a
-    /// save. Any other replica saves its own.
+    /// Requests a checkpoint at decree `at`. A primary copies it from another member, so that its own execution need not pause. Any other
+    /// replica saves the checkpoint itself.
     pub(super) fn want_copy(&mut self, cx: &Context, at: Decree) {
         if self.copies_checkpoints(cx) {
             // A new member may be waiting for the first checkpoint.
@@ -253,7 +253,7 @@ impl Checkpointing {
         }
     }
 
-    /// A new primary copies the checkpoint for which it was awaiting its turn. Saving it would stop the set for the whole save.
+    /// Turns a pending save into a copy when this replica becomes primary. A save on the primary would block the whole set until it ends.
     pub(super) fn on_promotion(&mut self, cx: &Context) {
         let awaited_turn = cx.settings.takes_turns_to_save() && self.held_at.is_none() && !self.is_saving();
         if awaited_turn
@@ -285,8 +285,9 @@ impl Checkpointing {
         cx.settings.takes_turns_to_save() && (is_due || self.is_saving()) && !hangs
     }
 
-    /// Whether a save has to wait until the primary allows this member to save. Without a primary no member begins a save, so that some
-    /// member can start an election. A checkpoint that a request asked for does not wait, because it is taken at that request's decree.
+    /// Returns true if this member needs the primary's permission before it saves. While there is no primary, no member starts a save, so
+    /// that some member is free to start an election. If a request triggers the checkpoint, no permission is needed, because the state must
+    /// be saved at exactly that decree.
     fn waits_for_turn(&self, cx: &Context, subscription: &Subscription) -> bool {
         let has_turn = self.has_turn && subscription.last_heartbeat(cx).is_some();
         // The first checkpoint does not wait for the primary's permission, because an election may be impossible until a new member has
@@ -299,13 +300,13 @@ impl Checkpointing {
         cx.settings.takes_turns_to_save() && !has_turn && !is_free && self.held_at.is_none()
     }
 
-    /// Whether a checkpoint or a new log file waits for a further vote, even an empty one.
+    /// Returns true if the primary must propose another vote, even an empty one, so that a checkpoint or a new log file can start.
     pub(super) fn needs_vote(&self, cx: &Context, subscription: &Subscription) -> bool {
         let by_time = !cx.settings.max_checkpoint_interval.is_zero();
         let saves =
             self.wanted_save(cx.now).is_some() && !self.is_saving() && !self.waits_for_turn(cx, subscription);
-        // A log file is named after a decree. Uncommitted votes of an earlier term may have given the current file so high a name that the
-        // next vote cannot start a new file.
+        // Log files are named after decrees, in ascending order. The current file may be named after an uncommitted vote of an earlier
+        // term, so the next decree may be too low to start a new file.
         by_time || saves || (cx.log.is_full() && cx.log.may_start(cx.accepted.decree().next()))
     }
 
@@ -330,8 +331,8 @@ impl Checkpointing {
         self.current().0.next() < cx.log.renewed_from()
     }
 
-    /// Whether the log before the file that begins at `first` is too short to be worth a checkpoint. The checkpoint is postponed only if
-    /// the disk has room for a checkpoint and for a longer log [V7-64].
+    /// Returns true if the checkpoint should be postponed, because too little was logged between the last checkpoint and decree `first`.
+    /// Postponing requires enough disk space for both a checkpoint and a longer log [V7-64].
     fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
         let (decree, size) = self.current();
         cx.settings.spaces_checkpoints
@@ -342,8 +343,8 @@ impl Checkpointing {
             && !is_due(self.due_at, cx.now)
     }
 
-    /// When a log file starts after the newest checkpoint, another checkpoint is due: a secondary saves one, a
-    /// primary copies one [XFER-29].
+    /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves the checkpoint, and a primary
+    /// copies it [XFER-29].
     pub(super) fn start_if_due(&mut self, cx: &Context) {
         let Some(first) = cx.log.newest_first_vote() else { return };
         let wanted = self.pending.is_some() || self.copy_at.is_some();
@@ -364,8 +365,8 @@ impl Checkpointing {
         }
     }
 
-    /// Tells the application to save the pending checkpoint, as soon as the vote that follows the saved state is durable here [XFER-33]
-    /// [XFER-34]. Releases a paused application if its present state is not to be saved.
+    /// Tells the application to save the pending checkpoint, once the log entry after the checkpoint is durable [XFER-33] [XFER-34].
+    /// Resumes the application if it has paused at a decree that needs no checkpoint.
     pub(super) fn request_save(
         &mut self,
         cx: &Context,
@@ -378,8 +379,8 @@ impl Checkpointing {
             return;
         }
         let wanted = self.wanted_save(cx.now);
-        // Release the paused application, because it has to continue before it can save a later state. If a save of the held decree was
-        // ordered before the application's own request arrived, the application has already continued.
+        // Resume the paused application unless its current state still has to be saved. If that save was ordered before the application
+        // asked for it, the application has already resumed.
         let is_over = |held: &mut Decree| wanted.is_none_or(|at| at > *held) || self.saving.contains(held);
         if let Some(decree) = self.held_at.take_if(is_over) {
             out.apply(Apply::Release { decree });
@@ -417,7 +418,7 @@ impl Checkpointing {
         self.held_at.unwrap_or(cx.passed)
     }
 
-    /// A checkpoint has to be saved as soon as the log is durable.
+    /// Returns true if a checkpoint must be saved as soon as the log is durable.
     pub(super) fn save_is_due(&self, cx: &Context, subscription: &Subscription) -> bool {
         let busy = self.is_saving() && self.held_at.is_none();
         let wanted = self.wanted_save(cx.now);
@@ -426,14 +427,14 @@ impl Checkpointing {
             && !self.waits_for_turn(cx, subscription)
     }
 
-    /// A checkpoint is due and the vote that follows the checkpoint's decree is accepted, but the log is not durable up to that vote.
+    /// Returns true if a due checkpoint waits only for pending log writes to become durable.
     pub(super) fn save_waits_for_log(&self, cx: &Context, subscription: &Subscription) -> bool {
         !cx.log.all_durable()
             && cx.accepted.decree() > self.state_to_save(cx)
             && self.save_is_due(cx, subscription)
     }
 
-    /// The oldest save has ended. Returns its checkpoint, if it has made one.
+    /// Handles the end of the oldest running save. Returns the new checkpoint if the save succeeded.
     pub(super) fn end_save(&mut self, cx: &Context, outcome: SaveOutcome) -> Option<CheckpointInfo> {
         self.saving.pop_front();
         let began = std::mem::replace(&mut self.saving_since, cx.now);
@@ -450,7 +451,7 @@ impl Checkpointing {
         None
     }
 
-    /// Takes a durable checkpoint as the current one, unless the current checkpoint is newer.
+    /// Makes the durable `checkpoint` the current checkpoint, unless the current one is newer.
     pub(super) fn adopt(&mut self, cx: &Context, prng: &mut Prng, checkpoint: CheckpointInfo) {
         if self.current.is_none_or(|current| checkpoint.decree > current.decree) {
             self.current = Some(checkpoint);
@@ -459,8 +460,8 @@ impl Checkpointing {
         self.ordered.take_if(|at| *at <= checkpoint.decree);
     }
 
-    /// Ends the pause after a failed save, and runs the query timer (Tcp in the specification), on which a primary asks the others for a
-    /// checkpoint to copy [PROTO-176].
+    /// Runs two timers: the retry delay after a failed save, and the query timer (Tcp in the specification). When the query timer fires, a
+    /// primary asks the other members for a checkpoint to copy [PROTO-176].
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         // Clear an expired retry time. The save may still wait for something else, and a deadline in the past would make the event loop
         // spin.
@@ -507,7 +508,7 @@ impl Checkpointing {
         outcome: FetchOutcome,
     ) -> Option<CheckpointInfo> {
         self.copying.take_if(|copying| *copying == fetch)?;
-        // After a failure, the next vote requests the copy again, and `copy_after` delays it.
+        // Clear the request even if the copy failed. The next vote schedules a retry, which waits until `copy_after`.
         self.copy_at = None;
         if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
             self.copy_failures = 0;

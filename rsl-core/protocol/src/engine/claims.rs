@@ -16,24 +16,23 @@ use super::emitter::Emitter;
 use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, Position};
 
-/// The shortest pause after a report.
+/// The lower bound of the initial backoff. During a backoff, a member's reports are ignored.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// A report that proved wrong is remembered for this many times the length of the first pause.
+/// How long a wrong report is remembered, as a multiple of the initial backoff.
 const MEMORY: u32 = 64;
 /// The operator is informed after this many reports that proved wrong.
 const REPORT_AFTER: u32 = 4;
-/// How long a primary or candidate waits for a majority to refute an objection, which is a member's report that this replica is out of
-/// date.
+/// How long a primary or candidate waits for a majority to reply after a member has reported it as stale.
 const OBJECTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The most JoinRequests that this replica sends in answer to one member's messages of a later configuration. After that, the member's
-/// reports are ignored for a while.
+/// The maximum number of JoinRequests sent to a member that reports a later configuration. After that, the member's reports are ignored for
+/// a while.
 const MAX_JOIN_REQUESTS: u32 = 16;
 
 /// What a member reports about itself or the set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Claim {
-    /// This is the member's current configuration.
+    /// The member is in the configuration with this number.
     Configuration(u32),
     /// This configuration is defunct.
     Defunct(u32),
@@ -56,14 +55,13 @@ impl fmt::Display for Claim {
     }
 }
 
-/// The kind of a report. A member can be wrong about one thing and right about others.
+/// The topic of a member's report. Each topic has its own backoff, because a member can be wrong on one topic and right on others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     /// The set has a later configuration.
     Configuration,
-    /// The set has a later configuration, according to messages that this replica has answered with many
-    /// `JoinRequest`s. This is a separate subject, because the invitations that answer those requests may arrive much
-    /// later.
+    /// The member reports a later configuration, and has already been sent many `JoinRequest`s. This has its own backoff, because the
+    /// invitations may arrive long after the requests.
     UnansweredJoin,
     /// This replica's configuration is defunct.
     Defunct,
@@ -71,17 +69,17 @@ pub(super) enum Subject {
     Position,
     /// The member has a checkpoint.
     Checkpoint,
-    /// A refusal that made this replica give up leadership or a candidacy.
+    /// The member refused a vote or a Prepare, and this replica gave up its leadership or candidacy as a result.
     Refusal,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Backoff {
-    /// How many reports in a row have led to a pause.
+    /// The number of consecutive backoffs.
     times: u32,
-    /// The length of the last pause.
+    /// The duration of the latest backoff.
     pause: Duration,
-    /// The end of the last pause.
+    /// The member's reports are ignored until this time.
     until: Instant,
 }
 
@@ -106,7 +104,7 @@ impl Claims {
         self.objections.clear();
     }
 
-    /// Forgets the reports that this replica was out of date in its previous role.
+    /// Clears the members' objections, which applied only to this replica's previous role.
     pub(super) fn role_changed(&mut self) {
         self.objections.clear();
     }
@@ -116,15 +114,15 @@ impl Claims {
         self.ignored.get(&(member, subject)).is_none_or(|backoff| cx.now >= backoff.until)
     }
 
-    /// Whether the engine has acted on such a report of this member lately, and it proved wrong.
+    /// Returns true if the engine recently acted on a report from `member` about `subject`, and that report proved wrong.
     pub(super) fn claimed_wrongly(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
         let forgotten = cx.settings.initialize_retry_interval.max(MIN_PAUSE) * MEMORY;
         let known = self.ignored.get(&(member, subject));
         known.is_some_and(|backoff| cx.now.since(backoff.until) < forgotten)
     }
 
-    /// Ignores further reports of this kind from this member for a pause, which doubles each time. The engine
-    /// calls this when it acts on a report, and when a report has proved wrong.
+    /// Starts an exponential backoff, during which reports from `member` about `subject` are ignored. Called when the engine acts on a
+    /// report, and when a report proves wrong.
     pub(super) fn back_off(
         &mut self,
         cx: &Context,
@@ -137,8 +135,7 @@ impl Claims {
         let known = self.ignored.get(&(member, subject));
         let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MEMORY);
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
-        // The report may have been right, and only a connection has failed. The pause is limited, so that the set works
-        // again soon after such a fault.
+        // Cap the backoff, so that the set recovers quickly if the report was correct and only a connection failed.
         let pause = known.map_or(first, |backoff| backoff.pause * 2).min(cx.election_delay);
         let (key, is_member) = ((member, subject), |(other, _)| cx.peers.contains_key(&other));
         cx.settings.limits.make_room(&mut self.ignored, key, is_member, |backoff| backoff.until);
@@ -149,13 +146,13 @@ impl Claims {
         }
     }
 
-    /// A report proved right: ends the pause.
+    /// Ends the backoff, because the member's report has proved correct.
     pub(super) fn end_back_off(&mut self, member: MemberId, subject: Subject) {
         self.ignored.remove(&(member, subject));
     }
 
-    /// Whether to answer a message of a later configuration with a JoinRequest. Only a limited number of JoinRequests is sent while no Join
-    /// arrives.
+    /// Returns true if this replica may send a JoinRequest to `member`, which reports a later configuration. The number of unanswered
+    /// JoinRequests is limited.
     pub(super) fn may_request_join(
         &mut self,
         cx: &Context,
@@ -183,8 +180,8 @@ impl Claims {
         true
     }
 
-    /// Notes that `member` says that this primary or candidate is out of date. Returns true if so many members object
-    /// that the remaining members are no majority.
+    /// Records that `member` considers this primary or candidate stale. Returns true if the members that have not objected no longer form a
+    /// majority.
     pub(super) fn note_objection(&mut self, cx: &Context, member: MemberId, claim: Claim) -> bool {
         debug_assert!(
             matches!(cx.role, Role::Primary | Role::Preparing),
@@ -198,8 +195,8 @@ impl Claims {
         cx.voting_peers - objecting < cx.others_needed()
     }
 
-    /// Whether a member has reported this primary or candidate as out of date, and no majority has answered for a while. `proposed_at` is
-    /// the time of the oldest vote that a primary has in flight.
+    /// Returns true if a member has reported this primary or candidate as stale, and the wait for a majority has timed out. `proposed_at`
+    /// is when the primary proposed its oldest vote in flight.
     pub(super) fn objections_are_confirmed(&self, cx: &Context, proposed_at: Option<Instant>) -> bool {
         let first = self.objections.values().map(|(since, _)| *since).min();
         let asked_at = match cx.role {
@@ -215,7 +212,8 @@ impl Claims {
         asked_at.is_some_and(|at| cx.now.since(at) >= limit)
     }
 
-    /// A majority has accepted a vote that was proposed at `at`. This refutes all earlier reports that this primary is out of date.
+    /// Discards the objections (reports that this primary is stale) received up to `at`. A majority has disproved them by accepting a vote
+    /// proposed at that time.
     pub(super) fn refute_objections(&mut self, cx: &Context, out: &mut Emitter, at: Instant) {
         if self.objections.is_empty() {
             return;
@@ -226,7 +224,7 @@ impl Claims {
         let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
         for (member, (_, claim)) in refuted {
             match claim {
-                // The member's refusal may still be correct, because the member may have promised a higher ballot.
+                // Do not penalize the member. It may really have promised a higher ballot, which would justify its refusal.
                 Claim::Position(position) if can_outbid(cx, position) => continue,
                 Claim::Position(_) => {}
                 Claim::Configuration(_) | Claim::Defunct(_) | Claim::Checkpoint(_) => {

@@ -17,7 +17,7 @@ pub enum Concern {
 }
 
 impl Engine {
-    /// How much of the engine's work this event needs in the present state, while the [deadline](Self::deadline) is not reached.
+    /// Returns how much processing `event` needs in the current state. The result is valid only before the [deadline](Self::deadline).
     #[must_use]
     pub fn concern(&self, event: &Event) -> Concern {
         let leads = self.proposer.is_established(&self.cx) && !self.handover.holds_requests();

@@ -48,7 +48,7 @@ pub trait Consensus: Sized + Send {
     fn promised(&self) -> Ballot { self.status().promised }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
-    /// The position that the driver has to record as missing in the directory.
+    /// Returns the data-loss marker that the driver must persist in the member directory, if any.
     fn return_mark(&self) -> Option<Position> { None }
     /// Whether the directory may have lost promises or votes, so that the replica does not vote.
     fn must_relearn(&self) -> bool { false }

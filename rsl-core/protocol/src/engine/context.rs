@@ -15,8 +15,8 @@ use crate::wire::{Header, Reach, Vote, VoteContent};
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// With fast fail-over, a vote of at most this many bytes is resent early. A Prepare is also resent early if the newest
-/// vote is that short, because the promises may carry that vote.
+/// The size limit for early retries with fast fail-over. A vote is resent early only if it fits the limit. A Prepare is resent early if the
+/// newest vote fits, because the replies may carry that vote.
 pub(super) const SHORT_VOTE: usize = 16 << 10;
 
 /// The shortest time between two heartbeats.
@@ -58,7 +58,7 @@ pub(super) struct Peer {
     pub(super) moved_at: Option<Instant>,
     /// The state of the connection to the peer, as the driver last reported it.
     pub(super) link: Option<PeerLink>,
-    /// The contents of the peer's last `VoteAccepted`, if this replica has been primary.
+    /// The peer's last acknowledgement. It is recorded only while this replica is primary.
     pub(super) vote: Option<PeerVote>,
 }
 
@@ -93,8 +93,8 @@ pub(super) struct Context {
     /// How long a secondary waits for a vote before it starts an election. Randomized at the start and by
     /// ChangeElectionDelay [PROTO-123].
     pub(super) election_delay: Duration,
-    /// The random number that identifies this run of the replica, from its start to its stop. It is above 0 and below 2^56. The numbers of
-    /// queries start from it, so that an answer to an earlier run matches no query of this run.
+    /// A random id for this run of the replica, above 0 and below 2^56. Query numbers start at this value, so that a stale reply from
+    /// before a restart matches no current query.
     pub(super) run: u64,
     /// The time of the current call of the engine.
     pub(super) now: Instant,
@@ -116,19 +116,20 @@ pub(super) struct Context {
     pub(super) configuration: Configuration,
     /// The other members of `configuration`.
     pub(super) peers: BTreeMap<MemberId, Peer>,
-    /// Whether this replica is a voting member of `configuration`. `voting_peers` is the number of peers that vote.
+    /// Whether this replica is a voting member of `configuration`.
     pub(super) votes: bool,
+    /// The number of peers that vote.
     pub(super) voting_peers: usize,
-    /// The application's state is older than the checkpoint that refers to that state. The set could not be restored
-    /// from this replica's files, so its acknowledgements do not count.
+    /// Set if the application's state on disk is older than the checkpoint requires. This replica's acknowledgements then do not count,
+    /// because the set could not be restored from its files.
     pub(super) lacks_state: bool,
-    /// The replica votes and may lead even while `lacks_state` is set [V7-52].
+    /// If true, the replica votes and may become primary even though `lacks_state` is set [V7-52].
     pub(super) counts_without_state: bool,
     /// The application's state contradicts the log [V7-58].
     pub(super) is_refuted: bool,
     /// The secondaries lag because this primary has asked them to compute a digest [V7-65].
     pub(super) excuses_lag: bool,
-    /// The length of the longest vote that may be proposed: the smallest limit among the members.
+    /// The maximum size of a proposed vote. It is the smallest of the members' limits.
     pub(super) vote_limit: u64,
     /// The last decree that has passed (is committed) and was handed to the application.
     pub(super) passed: Decree,
@@ -138,7 +139,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// Whether this replica counts for no majority, because its application has no state.
+    /// Returns true if this replica does not count towards a majority, because its application has no state.
     pub(super) const fn waits_for_state(&self) -> bool {
         self.lacks_state && !self.counts_without_state
     }
@@ -152,7 +153,7 @@ impl Context {
         self.configuration.members.contains(self.settings.member)
     }
 
-    /// Whether an inactive replica has to start.
+    /// Returns true if this replica is a member and has not diverged, so that it may leave the Inactive role.
     pub(super) fn may_participate(&self) -> bool {
         self.is_member() && !self.differs
     }
@@ -162,7 +163,7 @@ impl Context {
         (self.voting_peers + usize::from(self.votes)) / 2 + 1
     }
 
-    /// How many voting peers make a majority together with this replica.
+    /// Returns the number of voting peers that this replica needs for a majority.
     pub(super) fn others_needed(&self) -> usize {
         self.quorum() - usize::from(self.votes)
     }
@@ -203,7 +204,7 @@ impl Context {
     /// Notes how far a peer has acknowledged the votes of this primary.
     pub(super) fn note_peer_vote(&mut self, member: MemberId, decree: Decree, payload: u64) {
         if let Some(peer) = self.peers.get_mut(&member) {
-            // The primary has proposed nothing above its newest vote, so the peer cannot have accepted more.
+            // Cap the decree at this primary's newest vote, because the peer cannot have accepted a vote that was never proposed.
             let decree = peer.vote.unwrap_or_default().decree.max(decree.min(self.accepted.decree()));
             peer.vote = Some(PeerVote { at: self.now, decree, payload });
         }
@@ -237,8 +238,8 @@ impl Context {
             self.durable_acceptor_state();
         // A vote without a `Link` (versions 1 to 6) proves that its predecessor is chosen.
         let proved = if is_linked { Decree::ZERO } else { position.decree.previous() };
-        // A ballot from an earlier configuration gets rank 0, because the members of that configuration are unknown here. A rank that is
-        // too low is safe: it makes no member seem to have lost data.
+        // Ranking a ballot needs the member list, which is unknown for an earlier configuration, so use rank 0 in that case. A rank that is
+        // too low is safe, because it causes no false report of data loss.
         let is_current = configuration == self.configuration.number;
         Reach {
             committed: self.passed.max(proved).min(position.decree),
@@ -256,7 +257,7 @@ impl Context {
         self.executed == self.passed
     }
 
-    /// How old the last acknowledgement of a member may be for that member to count as participating.
+    /// Returns how long a member counts as active after its last acknowledgement.
     pub(super) fn lately(&self) -> Duration {
         self.election_delay.max(2 * self.settings.heartbeat_interval)
     }
@@ -268,15 +269,14 @@ impl Context {
         limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL)
     }
 
-    /// The time between two `Heartbeat` messages. The setting `heartbeat_interval` is the time between two empty votes
-    /// instead.
+    /// Returns the interval between `Heartbeat` messages. This differs from the setting `heartbeat_interval`, which is the interval between
+    /// empty votes.
     pub(super) fn heartbeat_period(&self) -> Duration {
         let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
         self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(SHORTEST_PERIOD)
     }
 
-    /// How long this replica waits before it starts an election, after the member `lost` is gone. Voters with lower ids
-    /// go first.
+    /// Returns how long this replica delays its election after the member `lost` is gone. Voters with lower ids get shorter delays.
     pub(super) fn stagger(&self, lost: MemberId) -> Duration {
         let before = self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
         (STAGGER * u32::try_from(before).unwrap_or(u32::MAX)).min(self.election_delay)
@@ -298,13 +298,13 @@ impl Context {
         )
     }
 
-    /// The header of a message that counts only in the present term.
+    /// Builds the header for a message that is valid only in the current term.
     pub(super) fn term_header(&self) -> Header {
         self.own_header(self.promised)
     }
 
-    /// If `newest` is a linked vote, adds its ballot to `header`. That tells the receiver to compare the vote by the
-    /// rules for linked votes.
+    /// Adds the ballot of `newest` to `header` if that vote is linked (pipelined). The receiver then compares logs by the rules for
+    /// pipelining.
     pub(super) fn with_newest(&self, header: Header, newest: &Newest) -> Header {
         if !newest.is_linked {
             return header;
@@ -313,7 +313,7 @@ impl Context {
         header.with_linked_ballot(ballot.id, self.members().position(|member| member == ballot.member))
     }
 
-    /// The newest vote of the sender of a Prepare or StatusResponse.
+    /// Extracts the sender's newest vote from the header of a Prepare or StatusResponse.
     pub(super) fn newest_in(&self, header: &Header) -> Newest {
         match header.linked_ballot().and_then(|(id, owner)| Some(Ballot::new(id, self.members().nth(owner)?)))
         {
@@ -322,8 +322,8 @@ impl Context {
         }
     }
 
-    /// The empty vote that stands for the first decree of a configuration until the first primary proposes one.
-    /// It is never logged [PROTO-148].
+    /// Builds an empty placeholder vote for the first decree of a configuration. The first primary's proposal replaces the placeholder,
+    /// which is never logged [PROTO-148].
     pub(super) fn placeholder(&self) -> Vote {
         let header = Header::new(
             self.version,

@@ -43,7 +43,7 @@ pub struct FetchId(pub u64);
 pub struct RequestToken(pub u64);
 
 impl RequestToken {
-    /// A placeholder for a request that was submitted elsewhere, in a vote with forwarded requests. No pointer has this value.
+    /// The placeholder token for a request that was submitted at another member. Its value cannot collide with a pointer.
     pub const OTHER: RequestToken = RequestToken(u64::from_le_bytes(*b"RSLOTHER"));
 }
 
@@ -92,9 +92,8 @@ pub enum Effect {
     },
     /// Close an inbound connection [WIRE-102].
     Disconnect(ConnectionId),
-    /// The members of this configuration, except this replica, are the peers from here on.
-    /// `Destination::AllPeers` and `Destination::Peer` refer to them. The engine gives this effect before its
-    /// first message to a peer and at every change.
+    /// Use the other members of this configuration as the peers for `Destination::AllPeers` and `Destination::Peer`. The engine emits this
+    /// effect before its first message to a peer, and whenever the configuration changes.
     Peers(Configuration),
     /// Persist the first member set in a checkpoint without application state [STOR-52].
     /// `Event::MembersPersisted` reports the result.
@@ -139,7 +138,7 @@ pub enum Effect {
     PersistDefunct {
         /// The highest defunct configuration number.
         through: u32,
-        /// The append of the vote that shows that the configuration is defunct.
+        /// The log append that must be durable first. Its vote proves that the configuration is defunct.
         after: Option<AppendSeq>,
     },
     /// A majority has accepted a decree that this replica proposed; for statistics [PROTO-184].
@@ -207,8 +206,8 @@ pub enum Apply {
         /// The reason.
         reason: AbortReason,
     },
-    /// `true`: start no further decree until `Hold(false)` or `Status { is_primary: true }`. The engine holds the execution when this
-    /// replica has won an election while the application still has passed decrees to execute [PROTO-129].
+    /// Pauses (`true`) or resumes (`false`) execution between decrees. `Status { is_primary: true }` also resumes it. The engine pauses
+    /// execution if this replica wins an election while committed decrees are still unapplied [PROTO-129].
     Hold(bool),
     /// NotifyStatus: the replica has become primary, or is no longer primary [PROTO-128] [PROTO-131]. The
     /// driver accepts or refuses new requests from this moment; the callback follows in the order of the queue.
@@ -225,7 +224,7 @@ pub enum Apply {
     Save(SaveRequest),
     /// Continue after a decree that requested a checkpoint, without saving the checkpoint now.
     Release {
-        /// The decree that `Event::Executed` reported with `save_state`.
+        /// The decree after which the application paused, as reported by `Event::Executed`.
         decree: Decree,
     },
     /// StateCopied: the checkpoint that a primary copied in the background has arrived [XFER-25].
@@ -240,8 +239,8 @@ pub enum Apply {
 pub struct SaveRequest {
     /// The checkpoint holds the state after this decree.
     pub at: Decree,
-    /// The vote of the next decree, which is durable here [XFER-34]. `None`: take the first vote in the
-    /// execution queue, which is durable as well.
+    /// The log entry that follows the checkpoint. It is already durable [XFER-34]. If this is `None`, the driver uses the first entry in
+    /// the execution queue, which is durable too.
     pub next_vote: Option<Vote>,
     /// The highest promised ballot at this moment [STOR-40].
     pub promised: Ballot,
@@ -271,7 +270,7 @@ pub enum FetchKind {
         decree: Decree,
         /// The file size that the source has announced; 0 if unknown [HARD-47].
         size: u64,
-        /// The header of the copy gets at least this promised ballot [STOR-53].
+        /// The driver raises the promised ballot in the copied checkpoint's header to at least this value [STOR-53].
         promised: Ballot,
     },
 }
@@ -305,16 +304,15 @@ pub enum StopReason {
 pub struct Output {
     /// The effects, which the driver performs in order.
     pub effects: Vec<Effect>,
-    /// The newest read that is ready, and its read index: the passed decree that the application has to execute before it answers. All
-    /// earlier reads are ready too, with the same index.
+    /// The newest read that is ready, and its read index. The application must apply the log up to that index before it serves the read.
+    /// All earlier reads are ready too, with the same index.
     pub reads: Option<(ReadToken, Decree)>,
-    /// What the driver writes to the progress file, once the appends in `effects` are durable. The file is never
-    /// synced.
+    /// The new contents of the progress file. The driver writes them, without a sync, once the appends in `effects` are durable.
     pub progress: Option<Progress>,
     /// The forwarded requests that this replica will not answer by executing them, each with the reason.
     pub returned: Vec<(Write, Fate)>,
-    /// Until this time, a read needs only the decrees that have passed here. The driver applies a new value, `None`
-    /// included, before it performs any of the effects.
+    /// The expiry time of the read lease. Until then, reads can be served from the locally committed decrees. The driver must apply a new
+    /// value, even `None`, before it performs any effect.
     pub lease: Option<Instant>,
     /// The list of events from the last call of the engine, now empty. The driver may reuse it for the next call.
     pub emptied: Vec<super::Event>,

@@ -61,15 +61,15 @@ impl Engine {
         }
     }
 
-    /// Whether a status round has to ask the other members. A sole voter needs no answers, unless its directory may
-    /// have lost entries that non-voting members still have. The directory itself may not show that loss.
+    /// Returns true if a status round must query the other members. A sole voter skips the queries unless it may have lost entries that
+    /// non-voting members still hold. Its own files may not reveal such a loss.
     fn asks_others(&self) -> bool {
         !self.cx.peers.is_empty()
             && (!self.cx.decides_alone() || self.must_relearn() || self.admission.asks_non_voters(&self.cx))
     }
 
-    /// Whether a sole voter that has just started still waits for a non-voting member: for entries that only that
-    /// member has, or for its answer in this round.
+    /// Returns true if this replica is a newly started sole voter and must wait for a non-voting member. Either that member has entries
+    /// that this replica lacks, or it has not replied in this status round.
     pub(super) fn awaits_non_voter(&self) -> bool {
         let lacks_answer = || self.cx.peers.keys().any(|member| !self.learner.has_answer(*member));
         self.admission.trails_non_voter(&self.cx)
@@ -134,7 +134,7 @@ impl Engine {
     /// loss.
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
-        // An Initializing replica starts its round again too, because it may be about to start an election.
+        // Restart the status round even if one is already running, because the running round could lead to an election.
         let was_sound = !self.admission.is_pending();
         self.admission.begin_loss(&self.cx, held);
         if was_sound && self.cx.role != Role::Inactive && self.cx.is_member() {
@@ -150,7 +150,7 @@ impl Engine {
 
     pub(super) fn on_refuted(&mut self, is_refuted: bool) {
         self.cx.is_refuted = is_refuted;
-        // An Initializing replica starts its round again too, because it may be about to start an election.
+        // Restart the status round even if one is already running, because the running round could lead to an election.
         if is_refuted && !matches!(self.cx.role, Role::Inactive | Role::Secondary) && self.cx.is_member() {
             self.initialize();
         }
@@ -170,8 +170,8 @@ impl Engine {
         self.set_role(Role::Secondary);
     }
 
-    /// Leaves the current role and enters `role`, which may be the same one. Drops the answers, the candidacy, the
-    /// question and the timers that belong to the old role; the caller sets those of the new one.
+    /// Enters `role`, which may equal the current role. Discards the old role's replies, candidacy, timers and pending question to the
+    /// application. The caller sets up the state of the new role.
     pub(super) fn set_role(&mut self, role: Role) {
         if self.cx.role != role {
             self.claims.role_changed();
@@ -200,7 +200,7 @@ impl Engine {
             if is_led {
                 RareBranch::StillLed.reached();
             }
-            // A save does not prevent an election while the application has no state. The save would wait for ever, and has no execution to
+            // Ignore a running save if the application has no state. Such a save would never finish, and there is no execution for it to
             // block.
             let is_saving = self.checkpoints.stops_execution() && !self.cx.lacks_state;
             let is_able = self.cx.votes && !self.cx.waits_for_state() && !self.cx.is_refuted && !is_saving;
@@ -320,8 +320,8 @@ impl Engine {
         }
     }
 
-    /// A member reports that this primary or candidate is out of date. If the report is true, a majority no longer
-    /// answers. The replica gives up its role only when it has lost its majority, and not for the report alone.
+    /// Handles a member's report that this primary or candidate is stale. One report is not enough to step down. The replica gives up its
+    /// role only after losing its majority, which will happen if the report is true.
     pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
         if self.claims.note_objection(&self.cx, member, claim)
             || self.claims.objections_are_confirmed(&self.cx, self.proposer.waits_since())
@@ -345,8 +345,8 @@ impl Engine {
         }
     }
 
-    /// Begins a new term, because `member` has restarted more often than the primary can track in one term. The member then sends its
-    /// forwarded batch again [V7-37].
+    /// Starts a new term, because the primary can track only a limited number of restarts of `member` per term. The member then resends its
+    /// forwarded batch [V7-37].
     pub(super) fn renew_term(&mut self, member: MemberId) {
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
             RareBranch::TermRenewed.reached();

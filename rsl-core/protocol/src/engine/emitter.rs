@@ -58,7 +58,7 @@ impl Emitter {
         self.send_after(to, message, after);
     }
 
-    /// Sends a message when the append `after` is durable, even if this kind of message has another rule.
+    /// Sends a message once the append `after` is durable. This overrides the message kind's default rule for waiting on the log.
     #[inline]
     pub(super) fn send_after(&mut self, to: Destination, message: Named, after: Option<AppendSeq>) {
         self.push(Effect::Send { to, message: message.into(), after });
@@ -70,7 +70,8 @@ impl Emitter {
 
     pub(super) fn answer_not_accepted(&mut self, cx: &Context, to: &Origin, payload: u64) {
         if cx.promised.id > MAX_BALLOT_ID {
-            // A legacy primary would adopt this ballot, and each replica that chooses a higher ballot would crash [HARD-306].
+            // Do not reveal this ballot. A legacy primary would adopt it, and every replica that then chose a higher ballot would
+            // crash [HARD-306].
             return self.report(Report::BallotsExhausted);
         }
         let header = Header { payload, ..cx.own_header(cx.promised) };
@@ -84,7 +85,7 @@ impl Emitter {
 
     pub(super) fn query_status(&mut self, cx: &Context, to: Destination) {
         if cx.log_hangs() {
-            // While the log hangs, the replica could not act on the answers. The next status round asks again.
+            // Skip the query, because the replica cannot act on replies while its log hangs. The next status round retries.
             return;
         }
         let query = cx.own_header(cx.accepted.ballot());
@@ -97,8 +98,8 @@ impl Emitter {
         }
     }
 
-    /// Resends a message to each voting peer that has not answered it, and to which nothing was sent for a while
-    /// [PROTO-106]. `waits_since` is when this message was last sent to all; that time counts too.
+    /// Resends a message to each voting peer that has not replied [PROTO-106]. A resend is due one retry interval after the last send to
+    /// the peer, or one interval after `waits_since`, the time of the last broadcast of this message.
     pub(super) fn resend(
         &mut self,
         cx: &Context,
@@ -116,8 +117,8 @@ impl Emitter {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);
                 let interval = if connected { cx.settings.receive_timeout } else { retry };
-                // Each resend of a long message waits as long as all earlier attempts took together. Otherwise a member that receives the
-                // message and never answers would keep the link busy for ever.
+                // Back off before resending a long message: wait as long as all earlier attempts took together. Otherwise a member that
+                // never replies would keep the link busy for ever.
                 let is_moving =
                     peer.moved_at.is_some_and(|at| !waited(at, interval.max(at.since(waits_since))));
                 peer.votes
@@ -155,7 +156,7 @@ impl Emitter {
     pub(super) fn fetch_checkpoint(&mut self, cx: &Context, from: SocketAddrV4, log: &LogRange) -> FetchId {
         let fetch = self.new_fetch();
         let decree = log.checkpointed_decree;
-        // The request names configuration 1 and no ballot, whatever the current ones are [WIRE-38].
+        // This request always carries configuration number 1 and the empty ballot [WIRE-38].
         let header = Header::new(cx.version, cx.settings.member, decree, 1, Ballot::EMPTY);
         self.push(Effect::Fetch {
             fetch,

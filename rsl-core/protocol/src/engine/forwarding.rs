@@ -28,22 +28,22 @@ use crate::wire::{BatchId, Forward, Named, Placement, Vote, checksum};
 /// The shortest time between two searches for expired requests.
 const SWEEP: Duration = Duration::from_millis(5);
 
-/// A request for the primary, whichever member that is.
+/// A request to forward to the current primary.
 #[derive(Debug)]
 pub struct Write {
     /// The request. It has at least one byte, and is within the message limit.
     pub payload: Bytes,
-    /// The token comes back when this replica executes the request, or else in
-    /// [`Output::returned`](super::Output::returned).
+    /// Identifies the request. The engine returns the token when this replica executes the request. If that does not happen, the token is
+    /// returned in [`Output::returned`](super::Output::returned).
     pub token: RequestToken,
     /// When the caller stops waiting for an answer.
     pub until: Instant,
 }
 
-/// Why a [`Write`] has no answer.
+/// The reason why a [`Write`] ended without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// No primary has taken the request in time. It is never executed.
+    /// The request timed out before a primary accepted it. It will never be executed.
     NotTaken,
     /// The primary had no room for the request. It is never executed.
     Busy,
@@ -56,7 +56,7 @@ struct Batch {
     /// The requests of the batch. An entry is `None` once its caller has given up.
     writes: Vec<Option<Write>>,
     payloads: Vec<Bytes>,
-    /// The checksum of each payload. Empty until a request of another caller passes, because the checksums are not needed before.
+    /// The checksum of each payload. The checksums are computed lazily, when another caller's request is first committed.
     checksums: Vec<u64>,
     /// The last decree that had passed at this replica when the batch was first sent.
     after: Decree,
@@ -79,12 +79,12 @@ pub(super) struct Forwarder {
     /// The term whose primary has said that it takes no more batches.
     ended: Option<Term>,
     resend_at: Instant,
-    /// Maps the checksum of each sent request to two values: how many sent requests have that checksum, and the last
-    /// passed decree in which an unknown caller's request had it. A collision of checksums is safe, because it can only
-    /// make an outcome unknown.
+    /// Detects whether a forwarded request may have been committed. The key is the request's checksum. The value holds the number of sent
+    /// requests with that checksum, and the last committed decree with a matching request of unknown origin. A collision is safe, because
+    /// it only makes an outcome unknown.
     occurrences: BTreeMap<u64, (usize, Decree)>,
-    /// Votes up to this decree may have been fetched from another member's log, so their ballot may not be their
-    /// proposer's.
+    /// The highest decree that may have been fetched from another member's log. A fetched vote may carry a different ballot than it was
+    /// proposed with.
     learned: Decree,
     /// No request expires before this time.
     expires_at: Option<Instant>,
@@ -152,13 +152,12 @@ impl Forwarder {
         }
     }
 
-    /// Gives up each batch whose `ForwardPlaced` message was lost, once a committed request has the same bytes as a request in the batch.
-    /// The outcome of such a batch is unknown.
+    /// Fails a batch with `Fate::Unknown` if its `ForwardPlaced` message was lost and one of its requests equals a committed request.
     fn give_up_unplaced(&mut self) {
         let has_passed =
             |batch: &Batch| batch.checksums.iter().any(|checksum| self.occurrences[checksum].1 > batch.after);
-        // The primary confirms a long batch as soon as the batch is queued. Unless messages were lost, `ForwardPlaced` will still arrive
-        // for that batch.
+        // Give up only if messages may have been lost. The primary confirms a long batch as soon as it is queued, so `ForwardPlaced` may
+        // still follow the confirmation.
         let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
         let is_lost = |batch: &Batch| {
             batch.has_arrived && batch.place.is_none() && has_missed(batch) && has_passed(batch)
@@ -197,14 +196,14 @@ impl Forwarder {
         returned.append(&mut self.returned);
     }
 
-    /// Raises `learned` above all of `records`. The engine calls this before it accepts the records, because fetched votes can pass while
-    /// the engine accepts them.
+    /// Raises `learned` above every decree in `records`. This must happen before the engine accepts the records, because accepting them can
+    /// commit them.
     pub(super) fn before_learning(&mut self, records: &[Record]) {
         let newest = records.iter().map(|record| record.position().decree.next()).max();
         self.learned = self.learned.max(newest.unwrap_or_default());
     }
 
-    /// Lowers `learned` to the newest vote that the engine has in fact accepted.
+    /// Caps `learned` at the decree of the newest accepted vote.
     pub(super) fn after_learning(&mut self, cx: &Context) {
         self.learned = self.learned.min(cx.accepted.decree());
     }
@@ -223,8 +222,8 @@ impl Forwarder {
         [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
     }
 
-    /// Whether `run` has new work: since its last call, there is room for another batch, or the outcome of the old term's batches has
-    /// become final.
+    /// Returns true if `run` can make progress: either another batch can be sent, or the outcome of the previous term's batches is now
+    /// final.
     pub(super) fn can_continue(
         &self,
         cx: &Context,
@@ -247,7 +246,7 @@ impl Forwarder {
         subscription: &Subscription,
     ) {
         self.has_news = false;
-        // A new primary may have replaced learned votes.
+        // Lower `learned` if a new primary has replaced fetched votes.
         self.after_learning(cx);
         if cx.stopped {
             return self.shut_down();
@@ -295,8 +294,8 @@ impl Forwarder {
         }
     }
 
-    /// Whether no batch of the earlier term can still be chosen. A later configuration proves that, because a change of
-    /// the members is the last decree of its configuration.
+    /// Returns true once the batches of the previous term can no longer be committed. This always holds in a later configuration, because a
+    /// configuration commits nothing after its membership change.
     fn is_term_settled(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
         self.sent.is_empty()
             || cx.configuration.number > self.term.configuration
@@ -440,7 +439,7 @@ impl Forwarder {
             let payloads = &self.sent[&number].payloads;
             if requests.get(first..first.saturating_add(payloads.len())).is_none_or(|there| payloads != there)
             {
-                // Another primary has used this decree for other requests. `close_term` decides the fate of the batch.
+                // Another primary has used this decree for other requests. Leave the batch for `close_term` to resolve.
             } else if is_proposal {
                 for (token, (write, _)) in tokens[first..].iter_mut().zip(self.remove(number)) {
                     *token = write.map_or(RequestToken::OTHER, |write| write.token);
@@ -471,9 +470,8 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
     })
 }
 
-/// Whether there is a live primary to forward requests to. A primary whose connection has closed, or whose heartbeats
-/// have ended, may be dead or stalled. Requests sent to it would wait long for their outcome, and this replica would
-/// mistake the traffic of its own long batches for a sign that the primary lives.
+/// Returns true if there is a live primary to forward requests to. If its connection has closed or its heartbeats have stopped, the primary
+/// may be dead or stalled. Forwarded requests would then wait a long time, and sending long batches would make the primary look alive.
 fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
     let is_heard =
         subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay);

@@ -21,30 +21,32 @@ use crate::wire::{Named, checksum};
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const LONGEST_PAUSE: u32 = 8;
-/// A preferred member asks for leadership when it has followed one primary for this long. If the request has no effect,
-/// the member asks again after `ASK_AGAIN`.
+/// How long a preferred member follows the same primary before it requests leadership.
 const STEADY: Duration = Duration::from_secs(10);
+/// The delay before a preferred member repeats a leadership request that had no effect.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
-/// The longest pause between two requests for leadership by the member that `spread_primary` picks. That member doubles
-/// the pause after each request, because a handover may delay the clients.
+/// The maximum backoff between leadership requests when primaries are spread over machines (see `spread_primary`). The backoff doubles
+/// after each request, because a handover may delay clients.
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// The successor that was requested since the last call of the engine, by an operator or by a primary that falls behind.
+    /// The target of a handover that was requested since the last call of the engine. The request comes from an operator, or from this
+    /// primary if it falls behind.
     wanted: Option<MemberId>,
     successor: Option<Successor>,
-    /// Whether this primary sends a Prepare with a higher ballot as soon as its votes in flight are chosen.
+    /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are committed.
     outbids: bool,
-    /// The earliest time at which this primary may again raise its ballot above a member's promise. A member's refusal may be wrong, so the
-    /// primary first serves for `pause` in each new term. The pause doubles while the refusals continue.
+    /// The earliest time at which this primary may raise its ballot again in response to a refusal. This is rate-limited because a refusal
+    /// may be wrong.
     outbids_after: Instant,
+    /// How long the primary serves in a new term before it may raise its ballot. The delay doubles while refusals continue.
     pause: Duration,
     /// Whether the primary has to propose another vote, even an empty one.
     needs_vote: bool,
     /// When this replica next asks for leadership, if it is a preferred member.
     asks_at: Option<Instant>,
-    /// When this replica last asked for leadership as the choice of `spread_primary`, and the pause before it may ask again.
+    /// The time of this replica's last leadership request, and the current backoff. Used only if `spread_primary` picks this replica.
     asked: Option<(Instant, Duration)>,
     /// When this replica was told to take over on an operator's order. It stays set during that election and the
     /// resulting term.
@@ -60,7 +62,7 @@ pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
     let hash = |node: &&Node| {
         let entry =
             [node.id.as_bytes(), &node.ip.octets(), &node.rsl_port.to_le_bytes(), &node.host_name].concat();
-        // A checksum alone is linear, so sets with similar addresses would make the same choice.
+        // Mix the checksum, because it is linear. Otherwise sets with similar addresses would all pick the same member.
         (Prng::new(checksum(&entry)).next_u64(), node.id)
     };
     members.voters().max_by_key(hash).map(|node| node.id)
@@ -74,7 +76,7 @@ fn is_spread_primary(cx: &Context) -> bool {
 struct Successor {
     member: MemberId,
     until: Instant,
-    /// The primary's newest vote when it last told the successor to take over.
+    /// The position of this primary's newest vote when it last sent `TakeOver` to the successor.
     told: Option<Position>,
 }
 
@@ -119,8 +121,8 @@ impl Handover {
         self.heir = Some((cx.term(), member));
     }
 
-    /// How long this replica waits, so that the successor whom its primary has named can win the election. Candidates
-    /// that start at the same moment can delay each other [V7-57].
+    /// Returns how long this replica delays its election if the primary has named another member as successor. The delay lets the successor
+    /// win, because simultaneous candidates can hold each other up [V7-57].
     pub(super) fn head_start(&self, cx: &Context) -> Option<Duration> {
         let (_, heir) = self
             .heir
@@ -128,15 +130,15 @@ impl Handover {
         Some((TRANSFER_TIMEOUT / 2).min(cx.election_delay / 2) + cx.stagger(heir))
     }
 
-    /// The primary has told this replica to take over. That counts as an operator's order, unless `spread_primary`
-    /// picks this replica.
+    /// Records that the primary has told this replica to take over. The handover is attributed to an operator, unless `spread_primary`
+    /// picks this replica anyway.
     pub(super) fn on_named(&mut self, cx: &Context) {
         self.named_at = Some(cx.now).filter(|_| !is_spread_primary(cx));
     }
 
-    /// Whether this primary hands over to a member that claims to be preferred. A primary that is preferred itself
-    /// stays, so that two such members do not alternate. A primary that an operator has named stays too, so that
-    /// spreading does not undo the transfer.
+    /// Returns true if this primary grants a preferred member's request for leadership. A primary refuses if it is preferred too, so that
+    /// leadership does not bounce between the two. It also refuses if an operator chose it, so that automatic spreading does not undo that
+    /// choice.
     pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
         let stays = cx.settings.spreads_primaries && (self.named_at.is_some() || is_spread_primary(cx));
         !cx.settings.prefers_to_lead && !stays
@@ -171,7 +173,7 @@ impl Handover {
         begins
     }
 
-    /// Returns true if this primary begins to move to a ballot above a member's promise.
+    /// Starts to raise this primary's ballot above the ballot that a member has promised. Returns false if that is not allowed now.
     pub(super) fn begin_outbidding(&mut self, cx: &Context, proposer: &Proposer) -> bool {
         let serves = proposer.takes_writes(cx) && proposer.is_established(cx) && !self.holds_requests();
         let begins = serves && cx.now >= self.outbids_after;
@@ -210,8 +212,8 @@ impl Handover {
                 self.ask_if_preferred(cx, out, checkpoints);
             }
         }
-        // A draining primary (one that takes no more requests) proposes no empty vote. Moving to a higher ballot needs such a vote, so the
-        // attempt would block the queued requests for ever.
+        // Stop raising the ballot if the primary is draining (accepts no more requests). Raising it needs an empty vote, which a draining
+        // primary never proposes, so the queued requests would be blocked for ever.
         self.outbids &= !proposer.is_draining();
         let Some(successor) = &mut self.successor else { return };
         let member = successor.member;

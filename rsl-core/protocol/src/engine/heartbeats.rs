@@ -21,7 +21,7 @@ const CHOSEN_DELAY: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 struct Subscriber {
     heard_at: Instant,
-    /// The decree of the subscriber's newest vote, if the subscriber needs no further vote. Otherwise 0.
+    /// The decree of the subscriber's newest vote, or 0 if the subscriber needs the primary to propose another vote.
     durable_decree: Decree,
     /// The last decree that a `Chosen` message has named to this subscriber.
     told: Decree,
@@ -34,14 +34,15 @@ struct Subscriber {
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     subscribers: BTreeMap<MemberId, Subscriber>,
-    /// The timestamp in the last heartbeat. `next_at` is when the next heartbeat is due.
+    /// The timestamp of the last heartbeat.
     last: Instant,
+    /// When the next heartbeat is due.
     next_at: Instant,
-    /// All subscribers have been told, by a vote or a `Chosen` message, that the decrees up to this one are chosen. `tells_at` is when to
-    /// tell them about later decrees.
+    /// The highest committed decree that was announced to all subscribers, in a vote or a `Chosen` message.
     told: Decree,
+    /// When to announce the decrees that were committed after `told`.
     tells_at: Option<Instant>,
-    /// When all members were last seen to need no further vote.
+    /// The time of the last heartbeat at which the set was idle, which means that no member needed another vote.
     idle_at: Option<Instant>,
     /// The member whose turn it is to save a checkpoint.
     saver: Option<MemberId>,
@@ -69,7 +70,7 @@ impl Heartbeats {
         !self.subscribers.is_empty()
     }
 
-    /// Whether every peer has said lately that it holds the newest vote and needs no other.
+    /// Returns true if every peer has recently reported that it holds the newest vote and needs no further vote.
     pub(super) fn all_hold_newest(&self, cx: &Context) -> bool {
         let is_idle = |member| {
             self.subscribers.get(member).is_some_and(|known| {
@@ -145,7 +146,7 @@ impl Heartbeats {
         self.due_at(proposer).into_iter().chain(self.tells_at).min()
     }
 
-    /// Sends a heartbeat to each subscriber that still answers. `is_idle`: no member needs a further vote.
+    /// Sends a heartbeat to each subscriber that has replied recently. `is_idle` is true if no member needs another vote.
     pub(super) fn broadcast(
         &mut self,
         cx: &Context,

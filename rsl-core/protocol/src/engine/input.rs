@@ -63,8 +63,8 @@ pub enum Event {
         /// The last durable record.
         through: AppendSeq,
     },
-    /// The application has executed everything up to `decree`. One event may cover several decrees. A decree with `save_state` is always
-    /// the last one of its event, and the application then waits for `Apply::Save` or `Apply::Release`.
+    /// The application has executed all decrees up to `decree`. One event may cover several decrees, but it ends at any decree that
+    /// requests a checkpoint. The application then pauses until `Apply::Save` or `Apply::Release`.
     Executed {
         /// The last executed decree.
         decree: Decree,
@@ -77,7 +77,7 @@ pub enum Event {
     MembersPersisted {
         /// The members in the checkpoint.
         members: Arc<MemberSet>,
-        /// Whether the checkpoint is durable. If not, the engine does not adopt the set.
+        /// Whether the checkpoint is durable. If not, the engine discards `members`.
         written: bool,
     },
     /// The application answered a question.
@@ -101,23 +101,24 @@ pub enum Event {
         /// The result.
         outcome: FetchOutcome,
     },
-    /// The current state of the links to the peers. The driver passes this event at least whenever a deadline makes it call the engine.
+    /// Reports the current state of the connections to the peers. The driver must include this event whenever it calls the engine for an
+    /// expired deadline.
     Links(Vec<PeerLink>),
-    /// A consistent read begins. [`Output::reads`](super::Output::reads) returns the token when the read index has passed, which needs a
-    /// majority.
+    /// Starts a consistent read, which needs a majority. The token is returned in [`Output::reads`](super::Output::reads) once the read
+    /// index is committed.
     Read(ReadToken),
     /// The shortest time between two read index queries. It exists because legacy members log each query.
     ReadInterval(Duration),
     /// The other members save a checkpoint after this decree, and this primary copies it.
     CopyCheckpoint(Decree),
-    /// The source of this transfer has not answered in time. The end of the transfer follows.
+    /// The source of this transfer has timed out. A separate event then ends the transfer.
     SourceSilent(FetchId),
     /// The learn port serves the votes from this decree on, also from log files that the engine has dropped.
     ServesFrom(Decree),
     /// Files are damaged. The engine starts a new log file and takes a checkpoint to replace them.
     FilesDamaged,
-    /// Whether this replica begins to have several votes in flight when it is primary. Allow this only while all members know version 7,
-    /// because an older member cannot participate from the next vote on. Once pipelining has begun, it continues whatever this event says.
+    /// Sets whether this replica turns on pipelining (several votes in flight) when it is primary. Allow it only if all members support
+    /// version 7, because older members can no longer participate afterwards. This event cannot turn pipelining off again.
     MayPipeline(bool),
     /// An operator lets this replica vote although its log may be incomplete. The replica first catches up with the members that answer.
     Vouched,
@@ -131,26 +132,27 @@ pub enum Event {
     SaveCheckpoint(Decree),
     /// Space is short, so no log files are kept for other members.
     DiskFull,
-    /// Requests for the primary, whichever member that is.
+    /// Forwards these requests to the current primary.
     Forward(Vec<Write>),
     /// The connection to this member has closed, or was refused.
     Closed(MemberId),
     /// The connection to this member has ended, and the messages sent on it may be lost. The next message opens a new connection.
     Reset(MemberId),
-    /// No member is known to refuse a vote of this length. It is at most [`Parameters::max_vote_len`](super::Parameters).
+    /// Sets the maximum size of a vote to the lowest known limit among the members. The value is at most
+    /// [`Parameters::max_vote_len`](super::Parameters).
     VoteLimit(u64),
     /// The oldest save continues in the background, while the application executes further decrees.
     SavesAside,
     /// The application has the state that it lacked.
     StateArrived,
-    /// The application relies on its election delay from now on, so fast fail-over ends.
+    /// Turns fast fail-over off, because the application now relies on its election delay.
     FastFailoverOff,
     /// The longest pause between two votes from now on.
     HeartbeatInterval(Duration),
-    /// Whether requests and changes wait in the queue of a primary, because a majority does not know the identity of the set yet.
+    /// Sets whether a primary holds back requests and membership changes. It must do so until a majority knows the set's identity.
     AwaitsIdentity(bool),
-    /// This replica has lost data. Another member remembers either a later data directory of this replica, or more entries than the
-    /// directory has now. The value is a decree that this replica once held [V7-46].
+    /// This replica has lost data: another member has seen it with a newer data directory or a longer log. The value is a decree that this
+    /// replica once held [V7-46].
     Outdated(Decree),
     /// What the members have reported about the founding of the set, for a replica whose data directory may be incomplete. The event takes
     /// effect before the messages of the same call of the engine.
@@ -159,17 +161,19 @@ pub enum Event {
     Differs,
     /// The data directory holds none of its set's history, and now joins another set [V7-55].
     OtherSet,
-    /// This replica waits for a command to be skipped. Meanwhile it votes although its application has no state, and may lead if the driver
-    /// says so [V7-52].
+    /// Lets this replica vote although its application has no state, while it waits for a command to be skipped. It may also become primary
+    /// if the driver allows that [V7-52].
     CountsWithoutState,
     /// Whether the application's state contradicts the log. The log is right, so this replica still votes, but it does not lead [V7-58].
     Refuted(bool),
-    /// What this replica offers to others in place of its newest checkpoint, which an earlier build may be unable to load [V7-63].
+    /// Overrides the checkpoint and log range that this replica offers to other members, because an older build may be unable to load the
+    /// newest checkpoint [V7-63].
     Offers(Option<LogRange>),
-    /// Whether a primary saves its checkpoints itself, because the others have none that it can use [V7-63].
+    /// Sets whether a primary saves checkpoints instead of copying them. That is needed if it cannot use the other members'
+    /// checkpoints [V7-63].
     SavesItself(bool),
-    /// Whether the secondaries lag because the primary has asked them for a digest. If so, the primary does not slow the writes for them
-    /// [V7-65].
+    /// Sets whether the secondaries are expected to lag because they are computing a digest for the primary. If so, the primary does not
+    /// throttle writes [V7-65].
     ExcusesLag(bool),
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),

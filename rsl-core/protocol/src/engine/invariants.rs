@@ -4,7 +4,7 @@ use super::context::Role;
 use super::core::Engine;
 use crate::types::{Ballot, Decree, ProtocolVersion};
 
-/// The values that never fall.
+/// A copy of the engine's values that must never decrease.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Snapshot {
     promised: Ballot,

@@ -31,7 +31,7 @@ impl LaggingMembers {
         (!self.needs.is_empty()).then_some(self.ask_at)
     }
 
-    /// A member whose status query names a decree that the checkpoint covers has to catch up.
+    /// Marks the sender of a status query as lagging if its log ends at or before this replica's checkpoint.
     pub(super) fn on_status_query(
         &mut self,
         cx: &Context,
@@ -46,7 +46,7 @@ impl LaggingMembers {
         }
     }
 
-    /// Keeps the log from `decree` on for `member`, as far as this replica still serves that log.
+    /// Retains the log from `decree` on for `member`. If `decree` is no longer served, retains the log from the oldest decree that is.
     pub(super) fn keep_logs_for(
         &mut self,
         cx: &Context,
@@ -61,7 +61,7 @@ impl LaggingMembers {
         self.needs.insert(member, decree.max(first));
     }
 
-    /// Takes a lagging member's answer, from whatever configuration.
+    /// Updates a lagging member's position from its reply, even if that member is in another configuration.
     pub(super) fn on_response(&mut self, cx: &Context, from: &Origin, response: &InquiryResponse) {
         let header = &response.status.header;
         if response.number != 0 || !cx.is_peer(header.member, from) {
@@ -93,8 +93,8 @@ impl LaggingMembers {
         is_full
     }
 
-    /// Asks the lagging members for their positions. A legacy member does not report its position unasked, and a
-    /// secondary does not see the acknowledgements of other members.
+    /// Polls the lagging members for their positions. Polling is needed because legacy members report a position only on request, and
+    /// because a secondary does not see other members' acknowledgements.
     pub(super) fn poll(&mut self, cx: &Context, out: &mut Emitter) {
         if !cx.stopped && is_due(self.deadline(), cx.now) {
             self.ask_at = cx.now + cx.settings.initialize_retry_interval;
@@ -104,15 +104,16 @@ impl LaggingMembers {
         }
     }
 
-    /// The first decree that the log has to keep. First forgets the lagging members that need too many bytes of old log files.
+    /// Returns the oldest decree that the log must retain. Stops tracking any lagging member that would need too many bytes of old log
+    /// files.
     pub(super) fn first_needed(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         checkpoints: &Checkpointing,
     ) -> Decree {
-        // The limit grows with the checkpoint. If a member copies the checkpoint faster than the set writes its log, the log grows by less
-        // than the checkpoint's size during the copy.
+        // Scale the limit with the checkpoint's size. That is enough for any member that copies faster than the set writes, because the log
+        // then grows by less than one checkpoint during the copy.
         self.give_up(
             cx,
             out,

@@ -33,20 +33,19 @@ const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 /// members.
 const SHORTEST_ROUND: Duration = Duration::from_millis(2);
 
-/// The longest time for which a failed primary stays out of elections, even if no other member fetches its entries. The unit is the
-/// shortest pause in `yields`.
+/// The maximum time for which a failed primary stays out of elections, as a multiple of the minimum time (see `yields`). The limit applies
+/// even if no other member fetches its entries.
 const MOST_PAUSES: u32 = 16;
 
-/// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
-/// and the legacy library then forgets the call [PROTO-122]. Here the call is valid for one election delay, or
-/// until a Prepare is sent [HARD-332].
+/// A pending call of AttemptPromotion. It stays valid for one election delay, or until a Prepare is sent [HARD-332]. The legacy library
+/// instead drops the call if another member is one decree ahead, which is common under load [PROTO-122].
 #[derive(Debug)]
 struct Promotion {
     /// When to start another status round.
     again_at: Instant,
     /// The call expires at this time.
     until: Instant,
-    /// The primary has asked this replica to take over. That request is void once the primary proposes another vote.
+    /// Set if the primary requested this takeover. The request expires when the primary proposes another vote.
     is_asked: bool,
 }
 
@@ -64,12 +63,12 @@ pub(super) struct Leadership {
     promotion: Option<Promotion>,
     /// When this replica has last failed as primary.
     failed_at: Option<Instant>,
-    /// Since its own last election, this replica has refused a candidate whose log is older than its own.
+    /// Set if this replica has rejected a candidate for having an older log. Cleared when this replica becomes a candidate.
     has_refused: bool,
     /// When each voter last answered, since this replica failed as primary.
     answered_at: BTreeMap<MemberId, Instant>,
-    /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
-    /// application continues the round.
+    /// When an Initializing replica starts its next status round. `None` while the replica waits for a transfer or for the application's
+    /// reply.
     status_round_at: Option<Instant>,
     /// The highest Prepare that has arrived during a status round, with its origin and its arrival time.
     rival: Option<(Origin, Prepare, Instant)>,
@@ -116,7 +115,7 @@ impl Leadership {
         }
     }
 
-    /// The primary asks this replica to take over within this time.
+    /// Handles the primary's request to take over. The request expires after `patience`.
     pub(super) fn take_over(&mut self, cx: &Context, patience: Duration) {
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
             self.attempt_promotion(cx, patience);
@@ -139,9 +138,9 @@ impl Leadership {
         self.failed_at = Some(cx.now);
     }
 
-    /// Whether this replica stays out of elections because it has failed as primary. It waits until the other members' election timers have
-    /// run out. If no majority has fetched its last proposals, it waits longer: otherwise an entry that it cannot deliver would make it win
-    /// every election. The longer wait applies only while the other members form a majority by themselves [V7-57].
+    /// Returns true if this replica must stay out of elections because it recently failed as primary. It waits at least until the other
+    /// members' election timers have expired. It waits longer if no majority holds its last proposals, because those undelivered entries
+    /// would let it win every election. The longer wait applies only if the other members can form a majority without this replica [V7-57].
     pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
         let shortest = 2 * cx.majority_timeout();
         let answers = |member: &MemberId| {
@@ -152,8 +151,8 @@ impl Leadership {
         self.failed_at.is_some_and(|at| cx.now.since(at) < pause) && !self.is_forced && !cx.decides_alone()
     }
 
-    /// Notes that this replica has refused a candidate with an older log. That candidate may need this replica for a majority, and with the
-    /// legacy timers remains a candidate for a long time.
+    /// Records that this replica has rejected a candidate for having an older log. That candidate may be unable to win without this
+    /// replica, but with the legacy timers it keeps trying for a long time.
     pub(super) const fn on_refused_candidate(&mut self) {
         self.has_refused = true;
     }
@@ -181,7 +180,7 @@ impl Leadership {
         self.timer.deadline().into_iter().chain(again).min()
     }
 
-    /// Schedules another attempt at an election that could not start: when the granted lease ends, or else after a pause.
+    /// Reschedules an election that could not start. The retry is due at `lease_end` if that is set, and otherwise after a backoff.
     pub(super) fn defer_election(
         &mut self,
         cx: &Context,
@@ -194,8 +193,7 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(again_at) });
     }
 
-    /// Drops the candidacy, the `CanBecomePrimary` question and the status round of the previous role, even if the replica enters the same
-    /// role again.
+    /// Resets the candidacy, the pending `CanBecomePrimary` question and the status round, even if the new role equals the old one.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.candidate = None;
         self.suspend_rounds();
@@ -214,7 +212,7 @@ impl Leadership {
         }
     }
 
-    /// Sets the timer when a status round starts. Another round follows unless this round has a result.
+    /// Sets the retry timer for a status round that has just started. If the round has no result by then, another round starts.
     pub(super) fn start_round_timer(&mut self, cx: &Context) {
         self.status_round_at = Some(cx.now + self.next_pause(cx, cx.settings.initialize_retry_interval));
     }
@@ -225,12 +223,12 @@ impl Leadership {
         (self.question, self.status_round_at) = (None, None);
     }
 
-    /// A transfer has failed, so the rounds continue at their usual pace.
+    /// Resumes the status rounds at their normal interval after a failed transfer.
     pub(super) fn resume_rounds(&mut self, cx: &Context) {
         self.status_round_at = Some(cx.now + cx.settings.initialize_retry_interval);
     }
 
-    /// Begins the next status round after this pause, unless it is due earlier.
+    /// Schedules the next status round after `pause`, unless a round is already due earlier.
     pub(super) fn hasten_round(&mut self, cx: &Context, pause: Duration) {
         let at = cx.now + pause.max(SHORTEST_ROUND);
         self.status_round_at = Some(self.status_round_at.map_or(at, |due| due.min(at)));
@@ -252,8 +250,7 @@ impl Leadership {
         self.rival.as_ref().is_some_and(|(_, prepare, _)| prepare.header.ballot > cx.promised)
     }
 
-    /// Takes the Prepare that this replica could not answer during its status round, if the candidate may still be
-    /// waiting [V7-57].
+    /// Removes and returns the Prepare that was buffered during the status round. Returns `None` if that Prepare is stale [V7-57].
     pub(super) fn take_rival(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
         let (from, prepare, at) = self.rival.take()?;
         let is_open =
@@ -272,7 +269,8 @@ impl Leadership {
         self.question.is_some()
     }
 
-    /// Clears `question` if it is the pending question to the application. Returns whether it was, so that its answer counts.
+    /// Returns true, and clears the pending question to the application, if `question` is that question. A false result means that the
+    /// reply is stale.
     pub(super) fn take_question(&mut self, question: QuestionId) -> bool {
         self.question.take_if(|asked| *asked == question).is_some()
     }
@@ -283,8 +281,9 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Declined);
     }
 
-    /// Whether the application still regards this replica as primary although the role has changed. That is so while a primary seeks
-    /// re-election with a higher ballot, and while a sole member enters another configuration as its sole member [PROTO-133] [PROTO-146].
+    /// Returns true if a change of role is hidden from the application, which still regards this replica as primary. This happens while a
+    /// primary is re-elected with a higher ballot, and while a sole member moves to another single-member
+    /// configuration [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
         proposer.is_primary() && (self.candidate.is_some() || (cx.decides_alone() && self.question.is_some()))
     }

@@ -23,8 +23,7 @@ use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 pub(super) use records::Learned;
 use silent::SilentSources;
 
-/// After this many transfers without a record, a source does not have the log that this replica needs
-/// [HARD-372].
+/// After this many empty transfers from a source, the replica assumes that the source lacks the needed log [HARD-372].
 const MAX_EMPTY_ANSWERS: u32 = 2;
 
 /// The status answer of a member.
@@ -56,21 +55,21 @@ impl Answer {
     }
 }
 
-/// What follows from the answers of a status round.
+/// The next action, as decided from the replies of a status round.
 pub(super) enum RoundOutcome {
     /// Too few members have answered, or a transfer is running.
     Undecided,
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
     CopyState(Source),
-    /// No member can serve a log or a checkpoint that is ahead of this replica. `is_led`: a member claims to be ahead, and votes for later
-    /// decrees arrive.
+    /// No member can serve a newer log or checkpoint. `is_led` is true if a member nevertheless claims to be ahead, and votes for later
+    /// decrees are arriving.
     UpToDate {
         is_led: bool,
     },
 }
 
-/// What to do after a transfer of votes that ended before it reached the votes in the cache.
+/// The next action when a log transfer ends before it has reached the cached votes.
 pub(super) enum Sequel {
     NewRound,
     OtherSource,
@@ -93,14 +92,13 @@ struct Learning {
     last: Option<Position>,
     /// The newest accepted vote at the start of the transfer.
     started_at: Position,
-    /// The decree of the stream's last unlinked vote, if that vote has the same value as this replica's own vote,
-    /// perhaps under another ballot.
+    /// The decree of the last fetched vote without a link. Set only if the local log has the same value for that decree, under any ballot.
     same_value: Option<Decree>,
-    /// The proposer of the last fetched vote, if this replica holds a different value for the same decree and ballot. One of the two votes
-    /// may be synthetic (made up while catching up), in which case a higher ballot replaces both [XFER-16].
+    /// Set to the proposer of the last fetched vote if the local log has a different value for the same decree and ballot. This need not be
+    /// an error: one of the two votes may be a synthetic vote from catching up, and a higher ballot then replaces both [XFER-16].
     conflict: Option<MemberId>,
-    /// Linked votes of the stream that this replica does not have. The replica accepts them as soon as the last of them
-    /// is newer than its own newest vote [V7-18].
+    /// Buffers the fetched linked votes that are not in the local log. They are accepted once the last buffered vote is newer than the
+    /// newest local vote [V7-18].
     pending: VecDeque<Vote>,
     /// The total length of the votes in `pending`, in bytes.
     pending_len: u64,
@@ -115,12 +113,12 @@ pub(super) struct Learner {
     failed_logs: BTreeSet<MemberId>,
     /// The sources whose checkpoint could not be copied in this round [HARD-378].
     failed_copies: BTreeSet<MemberId>,
-    /// The number of transfers without a record, by source, since this replica last accepted something.
+    /// The number of empty transfers from each source. Cleared when a transfer makes progress.
     empty: BTreeMap<MemberId, u32>,
     /// The running transfer of votes, if any.
     learning: Option<Learning>,
-    /// The transfer of a checkpoint that will replace this replica's state, its source, and the announced
-    /// decree.
+    /// The running copy of a checkpoint that will replace this replica's state. The tuple holds the transfer id, the source member, and the
+    /// checkpoint's announced decree.
     copying: Option<(FetchId, MemberId, Decree)>,
     silent: SilentSources,
 }
@@ -146,8 +144,8 @@ impl Learner {
         }
     }
 
-    /// Gives up the running transfer as if its source had gone silent, unless `member` is that source. Returns whether
-    /// it gave up a transfer.
+    /// Cancels the running transfer and marks its source as unresponsive. Does nothing if the source is `member`. Returns true if a
+    /// transfer was cancelled.
     pub(super) fn do_without_source(&mut self, cx: &Context, out: &mut Emitter, member: MemberId) -> bool {
         let source = self.learning.as_ref().map(|learning| learning.source);
         let source = source.or(self.copying.map(|(_, source, _)| source));
@@ -162,7 +160,7 @@ impl Learner {
         !self.is_busy() && !self.silent.ignores(cx, member)
     }
 
-    /// Whether the log of this source may still have what this replica needs.
+    /// Returns true if the log of `source` may still hold the entries that this replica needs.
     pub(super) fn has_log(&self, source: MemberId) -> bool {
         self.empty.get(&source).is_none_or(|empty| *empty < MAX_EMPTY_ANSWERS)
     }
@@ -177,15 +175,14 @@ impl Learner {
         self.learning.is_some() || self.copying.is_some()
     }
 
-    /// The members that have heard no primary for this long.
+    /// Returns the members that have not heard from a primary for at least `time`.
     pub(super) fn leaderless(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
         let has_lost =
             move |answer: &&Answer| i128::from(answer.received_ago) >= time.as_millis().cast_signed();
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
-    /// Whether this replica proposed its newest vote itself, and the answers of this round show no majority that holds
-    /// the vote.
+    /// Returns true if this replica proposed its newest vote itself and, according to this round's replies, no majority holds that vote.
     pub(super) fn is_alone_ahead(&self, cx: &Context) -> bool {
         let own = cx.newest();
         let lacks_it = |theirs: &Newest| {
@@ -196,7 +193,7 @@ impl Learner {
             && self.answers.values().filter(has_it).count() < cx.others_needed()
     }
 
-    /// The age of the youngest vote in the answers.
+    /// Returns the time since any replying member last received a vote.
     pub(super) fn youngest_vote(&self) -> Duration {
         let youngest = self.answers.values().map(|answer| answer.received_ago).min();
         Duration::from_millis(youngest.unwrap_or(i64::MAX).max(0).unsigned_abs())
@@ -212,7 +209,7 @@ impl Learner {
         self.learning.as_ref().is_some_and(|learning| learning.fetch == fetch)
     }
 
-    /// Takes an answer of this round from the member that serves its log at `learn`.
+    /// Records a member's status reply for this round. `learn` is the address of the member's learn port.
     pub(super) fn note_answer(&mut self, cx: &Context, learn: SocketAddrV4, response: &StatusResponse) {
         let (member, newest) = (response.header.member, cx.newest_in(&response.header));
         self.answers.insert(
@@ -249,8 +246,8 @@ impl Learner {
         }
     }
 
-    /// Chooses the member to catch up from. If the members that are ahead have neither a usable log nor a checkpoint, returns their answers
-    /// as the error. Members that reported a higher position and could not serve it are ignored for a while [HARD-391].
+    /// Chooses the member to catch up from. If no member that is ahead has a usable log or checkpoint, returns those members' replies as
+    /// the error. A member is ignored for a while if it failed to serve the entries that it reported [HARD-391].
     fn choose_source(
         &mut self,
         cx: &Context,
@@ -289,8 +286,8 @@ impl Learner {
         let ahead_of = |reference: Position| {
             move |answer: &&Answer| {
                 if cx.accepted.is_linked() || answer.newest.is_linked {
-                    // A log with a newer ballot may be shorter than this replica's log. The source's log length matters only if the
-                    // transfer has to reach the cached votes.
+                    // A source with a newer ballot may be ahead although its log is shorter. So check the length of its log only if the
+                    // transfer must reach the cached votes.
                     window.is_ahead(cx, &answer.newest)
                         && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
@@ -349,8 +346,8 @@ impl Learner {
         let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();
         candidates.retain(|answer| !is_ahead || Some(answer.log.checkpointed_decree) == highest);
         if candidates.is_empty() {
-            // No member has a suitable checkpoint. Sources without a usable log get another chance in a
-            // later round [HARD-372].
+            // No member has a suitable checkpoint. Reset the counts of empty transfers, so that a later round tries those logs
+            // again [HARD-372].
             self.empty.clear();
         }
         prng.choose(&candidates).map(|answer| RoundOutcome::CopyState(answer.source()))
@@ -416,7 +413,7 @@ impl Learner {
             *self.empty.entry(learning.source).or_insert(0) += 1;
         }
         if advanced || self.answers.is_empty() {
-            // Choosing another source needs current status answers, and there are none.
+            // Start a new status round, because choosing another source needs up-to-date status replies.
             return Some(Sequel::NewRound);
         }
         self.failed_logs.insert(learning.source);
@@ -457,19 +454,20 @@ impl Learner {
     }
 }
 
-/// The first decree to request from this log. Decree 0 has no checkpoint that could replace its log file, but its value
-/// is always empty. So a log that begins at decree 1 is enough [HARD-397].
+/// Returns the first decree to request from `source`. A replica at decree 0 may start at decree 1: no checkpoint can replace a missing
+/// decree 0, but that entry is always empty [HARD-397].
 fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
     let (log, newest) = (&source.log, source.newest);
-    // A newer log of linked votes may end at the last decree that has passed here.
+    // With pipelining, the source's log may be newer and still end at this replica's last committed decree. Do not start beyond its end.
     let from = if newest.is_linked {
         window.learns_from(cx).min(newest.position.decree)
     } else {
         window.learns_from(cx)
     };
     let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    // A member that copies a checkpoint cannot use its state on disk until it has copied the source's state too. If all members that
-    // accepted the checkpoint's decree did that, only the source would have a usable state. So a member continues its own log if it can.
+    // With a state on disk, prefer extending the local log to copying a checkpoint. A copied checkpoint leaves the member without a usable
+    // state until the state is copied too. If all members that accepted the checkpoint's decree did that, only the source would have a
+    // usable state.
     let may_continue =
         cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
     if (from == Decree::ZERO && lacks_only_zero) || may_continue {

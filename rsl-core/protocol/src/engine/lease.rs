@@ -14,10 +14,11 @@ use crate::wire::HeartbeatResponse;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// The end of any lease that this replica may have granted before it restarted. `granted_until` is the end of the lease granted since.
+    /// The latest possible expiry of a lease that this replica granted before it restarted.
     forgotten_until: Instant,
+    /// The expiry of the last lease that this replica has granted since it started.
     granted_until: Instant,
-    /// Answers to heartbeats with this timestamp or an earlier one grant no lease.
+    /// A lease is ignored if it was granted in reply to a heartbeat with this timestamp or an earlier one.
     given_up: Instant,
 }
 
@@ -26,8 +27,8 @@ impl Lease {
         Lease { forgotten_until: now + length.unwrap_or_default(), ..Lease::default() }
     }
 
-    /// Until when a granted lease keeps this replica from promising a ballot or starting an election. `None` if no
-    /// lease binds it.
+    /// Returns the expiry of the lease that this replica has granted, or `None` if no lease is active. Until then, the replica must not
+    /// promise a ballot or start an election.
     pub(super) fn bound_until(&self, cx: &Context) -> Option<Instant> {
         let until = self.forgotten_until.max(self.granted_until);
         (cx.now < until && !cx.decides_alone()).then_some(until)
@@ -51,7 +52,7 @@ impl Lease {
         self.given_up = heartbeat;
     }
 
-    /// When the lease that `response` grants ends for the primary.
+    /// Returns the time until which the primary may rely on the lease granted in `response`.
     pub(super) fn end_of(
         &self,
         cx: &Context,
@@ -64,7 +65,8 @@ impl Lease {
     }
 }
 
-/// The end of the lease that a majority has granted, unless it is over. The primary counts itself, with a lease of `length` from now.
+/// Returns the time until which the primary holds leases from a majority, or `None` if that time has passed. The primary counts towards the
+/// majority with its own lease of duration `length`.
 pub(super) fn majority_lease(cx: &Context, heartbeats: &Heartbeats, length: Duration) -> Option<Instant> {
     let mut ends: Vec<Instant> = heartbeats.lease_ends(cx).collect();
     ends.push(cx.now + length);

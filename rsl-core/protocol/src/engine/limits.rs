@@ -6,16 +6,15 @@
 
 use std::collections::BTreeMap;
 
-/// How much a replica remembers. These limits are not settings: every real replica uses [`Limits::DEFAULT`], and the
-/// simulator draws smaller ones. No limit affects the replicated state or a format, so the members of a set need not
-/// agree on them.
+/// The capacities of a replica's tables and queues. They are not configurable: every real replica uses [`Limits::DEFAULT`], and the
+/// simulator picks smaller values. No limit affects the replicated state or a format, so the members of a set need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// How many entries one table has for replicas outside the configuration. The entries of members do not count.
+    /// The maximum number of entries for non-members in each table. Entries for members do not count towards the limit.
     pub non_members: usize,
-    /// How many runs (process lifetimes) of one member may forward batches to a primary in one term. One more run makes the primary begin a
-    /// new term.
+    /// The maximum number of runs (process lifetimes) per member that a primary tracks for forwarding in one term. If a member exceeds the
+    /// limit, the primary starts a new term.
     pub forwarding_runs: usize,
     /// The most bytes in a forwarded batch, unless the batch is a single request.
     pub forwarded_bytes: usize,
@@ -23,20 +22,20 @@ pub struct Limits {
     pub forwarded_batches: usize,
     /// The most bytes in a vote that requests are batched into [WIRE-89].
     pub batched_bytes: u64,
-    /// How many rounds of consistent reads may wait for their decree to pass. Further reads wait for the next round.
+    /// The maximum number of read rounds that may wait for their read index to be committed. Further reads wait for the next round.
     pub read_rounds: usize,
     /// How many answers may wait for the application's consent. Beyond that the oldest is dropped, like a lost message.
     pub unapproved_answers: usize,
-    /// The most messages that may wait for the log, and the most that may wait for the write of a small file. Further messages are dropped
-    /// as if they were lost, so that a hanging disk does not fill the memory.
+    /// The maximum number of messages that may wait for a log write. The same limit applies separately to writes of small files. Excess
+    /// messages are dropped, so that a hanging disk does not fill the memory.
     pub held_messages: usize,
-    /// The capacity of the table that records when unexecuted decrees were chosen. Four entries are added each second. While the table is
-    /// full, new decrees get the time of the next entry that can be added.
+    /// The maximum number of commit times that are kept for decrees that are not applied yet. Four samples are taken per second. While the
+    /// table is full, new decrees get the time of the next sample that fits.
     pub lag_samples: usize,
     /// The number of recent decrees whose history hash is kept, even if their log is deleted. For earlier decrees, only samples remain.
     pub history_hashes: usize,
-    /// The number of recent commands for which a checksum of the answer is kept, in 16 bytes each. If members differ in an older answer,
-    /// the difference can only be traced to a range of decrees.
+    /// The number of recent commands whose answer checksums are kept, at 16 bytes each. If members diverge at an older command, only a
+    /// range of decrees can be reported.
     pub answer_checksums: usize,
 }
 
@@ -56,8 +55,7 @@ impl Limits {
         answer_checksums: 1 << 18,
     };
 
-    /// Makes room for `key` in a table. Drops the entry of the non-member with the lowest `worth`, and never the entry
-    /// of a member.
+    /// Makes room for `key` in `table` by evicting the non-member with the lowest `worth`. Members are never evicted.
     pub fn make_room<K: Copy + Ord, V, W: Ord>(
         &self,
         table: &mut BTreeMap<K, V>,

@@ -13,7 +13,7 @@ use crate::types::{Ballot, Decree, Instant};
 pub(super) struct AcceptorState {
     /// The newest accepted vote.
     pub(super) newest: Newest,
-    /// The number of the configuration at that moment.
+    /// The number of the configuration that the replica was in.
     pub(super) configuration: u32,
     /// The highest promised ballot.
     pub(super) promised: Ballot,
@@ -25,7 +25,7 @@ struct Pending {
     seq: AppendSeq,
     /// The time of the append.
     since: Instant,
-    /// Its length in the file, in bytes.
+    /// The length of the record in the file, in bytes.
     len: u64,
     /// What the replica had accepted and promised before this record.
     before: AcceptorState,
@@ -45,11 +45,11 @@ pub(super) struct LogBook {
     pending_len: u64,
     /// The log files, oldest first. Never empty.
     files: VecDeque<LogFileInfo>,
-    /// The length at which the next file starts. Randomized for each file [STOR-24].
+    /// The file size at which the log is rotated. It is randomized for each file [STOR-24].
     limit: u64,
-    /// The name of the newest log file that was started because the earlier files are damaged.
+    /// The name of the log file that was started when damage was last found in earlier files.
     renewed_from: Decree,
-    /// The first decree that is served, if the driver continues to serve the files that are dropped here [XFER-54].
+    /// The oldest decree that the driver still serves. Set if the driver also serves files that were removed from `files` [XFER-54].
     served_from: Option<Decree>,
 }
 
@@ -72,7 +72,8 @@ impl LogBook {
         self.last
     }
 
-    /// The append that a message about the current state has to wait for. `None` if everything is durable.
+    /// Returns the last pending append, or `None` if the whole log is durable. A message that reports the current state must wait for this
+    /// append.
     pub(super) fn gate(&self) -> Option<AppendSeq> {
         (self.durable < self.last).then_some(self.last)
     }
@@ -94,7 +95,7 @@ impl LogBook {
         }
     }
 
-    /// The first append that is not durable, and the time when it was made.
+    /// Returns the number and the start time of the oldest append that is not durable yet.
     pub(super) fn first_pending(&self) -> Option<(AppendSeq, Instant)> {
         self.pending.front().map(|pending| (pending.seq, pending.since))
     }
@@ -104,8 +105,8 @@ impl LogBook {
         self.pending_len
     }
 
-    /// What the replica has accepted and promised durably. `None` if the whole log is durable: the current
-    /// state is the answer.
+    /// Returns the accepted vote and the promise as of the last durable record. Returns `None` if the whole log is durable, in which case
+    /// the current state applies.
     pub(super) fn durable_acceptor_state(&self) -> Option<AcceptorState> {
         self.pending.front().map(|pending| pending.before)
     }
@@ -152,7 +153,7 @@ impl LogBook {
         }
     }
 
-    /// Numbers an append. `before` is what the replica had accepted and promised before this record.
+    /// Registers a pending append and returns its number. `before` is the acceptor's state before this record.
     pub(super) fn append(&mut self, record: &Record, now: Instant, before: AcceptorState) -> AppendSeq {
         self.last = AppendSeq(self.last.0 + 1);
         let len = record.padded_len();
@@ -162,7 +163,7 @@ impl LogBook {
         file.len += len;
         if let Record::Vote(vote) = record {
             let decree = vote.decree();
-            // A linked vote may replace earlier votes, including votes in earlier files.
+            // The file's first decree can decrease, because a linked vote may replace votes in earlier files.
             file.votes = Some(file.votes.map_or((decree, decree), |(first, _)| (first.min(decree), decree)));
         }
         self.last
@@ -185,7 +186,7 @@ impl LogBook {
         self.current_oldest()
     }
 
-    /// The total size of the files that are needed to serve the log from `early` on, but not to serve it from `late` on.
+    /// Returns how many more bytes of log files must be kept to serve the log from `early` instead of from `late`.
     pub(super) fn len_between(&self, early: Decree, late: Decree) -> u64 {
         self.files
             .iter()
@@ -195,8 +196,8 @@ impl LogBook {
             .sum()
     }
 
-    /// The number of leading log files that can be dropped because the next file starts at or below `needed` [XFER-42]. An empty file does
-    /// not count as a next file [HARD-373].
+    /// Returns how many of the oldest log files can be dropped. A file can be dropped if the next file starts at or before
+    /// `needed` [XFER-42]. An empty file does not count as a next file [HARD-373].
     fn files_before(&self, needed: Decree) -> usize {
         let starts_in_time = |next: &usize| {
             let first = self.files.iter().skip(*next).find_map(|file| file.votes).map(|(first, _)| first);

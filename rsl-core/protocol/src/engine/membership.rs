@@ -1,5 +1,5 @@
-//! Tracks earlier configurations: which of them the executed state has, and which are defunct (retired). Also sends the invitations that
-//! bring members into the current, voting configuration.
+//! Tracks the configuration of the applied state, and which earlier configurations are defunct (retired). Also invites members to join the
+//! current configuration.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ use crate::wire::{Header, Join, Message, Named, Vote, message_checksum};
 /// What this replica knows about the members, and about configurations other than the voting configuration.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
-    /// The configuration of the executed state, followed by those that have passed but are not executed. Never empty.
+    /// The configuration of the applied state, followed by the configurations that are committed but not yet applied. Never empty.
     state_configurations: VecDeque<Configuration>,
     /// The highest configuration number known to be defunct. Messages of that configuration and earlier ones are refused.
     defunct: u32,
@@ -25,13 +25,13 @@ pub(super) struct Membership {
     links: Vec<PeerLink>,
     /// The addresses of the members of earlier configurations, since this process started.
     former_members: BTreeSet<Ipv4Addr>,
-    /// The configuration that each replica has last reported as defunct, until a second replica confirms it [HARD-307].
+    /// Maps each replica to the configuration that it last reported as defunct. Such a report takes effect only when a second replica
+    /// confirms it [HARD-307].
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// When a member first answered this replica's status rounds from a defunct configuration, and the last passed decree at that time.
-    /// This is reset when another decree passes. A change of role does not reset it, because a member that may not lead changes its role in
-    /// every round.
+    /// The time of the first status reply from a member in a defunct configuration, and the last committed decree at that time. The next
+    /// commit resets this field. A change of role does not, because a member that may not lead changes its role in every status round.
     lacks_members_since: Option<(Instant, Decree)>,
 }
 
@@ -55,14 +55,14 @@ impl Membership {
         self.state_configurations.front().expect("the executed state has a configuration")
     }
 
-    /// The configuration that belongs to the state after `decree`.
+    /// Returns the configuration that is in effect once `decree` has been applied.
     pub(super) fn configuration_of_state(&self, decree: Decree) -> Configuration {
         let states = self.state_configurations.iter().rev();
         let mut reached = states.filter(|state| state.initial_decree <= decree.next());
         reached.next().unwrap_or_else(|| self.state_configuration()).clone()
     }
 
-    /// The set has been founded, so the voting configuration is also the configuration of the state.
+    /// Makes the initial configuration of a newly founded set the configuration of the applied state.
     pub(super) fn on_founded(&mut self, cx: &Context) {
         self.state_configurations = [cx.configuration.clone()].into();
     }
@@ -86,7 +86,8 @@ impl Membership {
         }
     }
 
-    /// The voting configuration is about to end. The members of the next one are invited at once.
+    /// Prepares for a configuration change. Remembers the current members' addresses, and makes the invitations to the next configuration
+    /// due at once.
     pub(super) fn leave_configuration(&mut self, cx: &Context) {
         self.former_members.extend(cx.peers.values().map(Peer::ip));
         self.invite_at = cx.now;
@@ -116,7 +117,8 @@ impl Membership {
         }
     }
 
-    /// An earlier configuration is defunct if it is the next one in order, or if two members say so [HARD-307].
+    /// Handles a report that an earlier configuration is defunct (retired). One report is enough for the oldest configuration that is not
+    /// yet defunct. Any other configuration needs reports from two members [HARD-307].
     pub(super) fn count_defunct_report(&mut self, cx: &Context, out: &mut Emitter, header: &Header) {
         let number = header.configuration;
         let confirmed = number == self.defunct.saturating_add(1)
@@ -148,7 +150,7 @@ impl Membership {
         out.answer(cx, from, Named::DefunctConfiguration(header));
     }
 
-    /// Whether to invite members: nothing proves yet that the previous configuration is defunct [PROTO-150].
+    /// Returns true if invitations must still be sent. They stop once the previous configuration is known to be defunct [PROTO-150].
     pub(super) fn invites_members(&self, cx: &Context) -> bool {
         cx.configuration.number > self.defunct.saturating_add(1)
     }
@@ -184,9 +186,9 @@ impl Membership {
         }
     }
 
-    /// Invites a member that answers from a defunct configuration, when the status rounds have had no result for two
-    /// election delays. That member would ask for an invitation when it receives a vote or Prepare, but without the
-    /// member there may be no majority to send either [HARD-396].
+    /// Invites a member that is still in a defunct configuration, once the status rounds have made no progress for two election delays.
+    /// Normally a vote or a Prepare prompts the member to request an invitation. But sending those needs a majority, which may not exist
+    /// without that member [HARD-396].
     ///
     /// A secondary also invites a member of a defunct configuration while a long vote is on its way. The primary's invitation would wait
     /// for that vote, and would name a checkpoint that is gone when the invitation arrives.
@@ -235,8 +237,8 @@ pub(super) fn on_join_request(
     }
 }
 
-/// The Join message: it invites a member to learn from this replica [PROTO-154]. It carries the run number that identifies the member's
-/// process, if this replica knew that number before the members changed [V7-29].
+/// Builds the Join message that invites the member `to` to catch up from this replica [PROTO-154]. The message includes the random id of
+/// the member's process, if this replica knew that id before the configuration changed [V7-29].
 fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, to: MemberId) -> Join {
     let decree = Decree(cx.configuration.initial_decree.0.wrapping_sub(1));
     let header = Header::new(cx.version, cx.settings.member, decree, cx.configuration.number, Ballot::EMPTY);

@@ -25,7 +25,7 @@ impl Outbox {
         Outbox { limits, ..Outbox::default() }
     }
 
-    /// Takes a message, and returns it if it may leave at once.
+    /// Buffers a message until the append `after` is durable. Returns the message instead if it can be sent at once.
     pub fn submit(
         &mut self,
         to: Destination,

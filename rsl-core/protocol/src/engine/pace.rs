@@ -16,7 +16,7 @@ const VOTE: u64 = 2;
 const FAR: u64 = 1;
 const NEAR: u64 = 4;
 
-/// The secondary whose execution limits the rate of writes, and the credit for further votes that its progress has earned.
+/// The state of write throttling. One secondary sets the pace: each decree that it applies earns the primary credit for further proposals.
 #[derive(Clone, Copy, Debug)]
 struct Brake {
     member: MemberId,
@@ -28,7 +28,7 @@ struct Brake {
 #[derive(Clone, Copy, Debug, Default)]
 struct Execution {
     executed: Decree,
-    /// When the member last executed a decree, or had nothing to execute.
+    /// The last time at which the member applied a decree or was idle.
     worked_at: Instant,
 }
 
@@ -40,9 +40,10 @@ pub(super) struct Pace {
     was_busy: bool,
     /// The voting members that have reported their last executed decree.
     members: BTreeMap<MemberId, Execution>,
-    /// The primary's last executed decree at each heartbeat. Covers the last election delay, and one heartbeat before that.
+    /// Samples of the primary's last applied decree, one per heartbeat. The samples of the last election delay are kept, plus one older
+    /// sample.
     marks: VecDeque<(Instant, Decree)>,
-    /// The last passed decree at each heartbeat. Covers the last majority timeout, and one heartbeat before that.
+    /// Samples of the last committed decree, one per heartbeat. The samples of the last majority timeout are kept, plus one older sample.
     backlog: VecDeque<(Instant, Decree)>,
     /// The member that was last asked to take over because of the backlog.
     asked: Option<MemberId>,
@@ -51,8 +52,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Whether this primary's execution has made no progress for too long, while another member has executed more. A member that still
-    /// acknowledges votes, but has stopped reporting its progress in this term, is assumed to have executed more.
+    /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed to be ahead if it still
+    /// acknowledges votes but has stopped reporting its progress in this term.
     pub(super) fn hangs(&mut self, cx: &Context, reports: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, worked_at: cx.now };
@@ -64,22 +65,22 @@ impl Pace {
             })
     }
 
-    /// Whether this primary's execution has had work, and has not advanced for a majority timeout.
+    /// Returns true if this primary has decrees to apply, but has applied none for a whole majority timeout.
     pub(super) fn stands_still(&self, cx: &Context) -> bool {
         cx.settings.watches_execution
             && self.was_busy
             && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
     }
 
-    /// Whether a member has executed nearly as much as this primary, according to the member's last report.
+    /// Returns true if `member` has applied nearly as many decrees as this primary, according to its last report.
     pub(super) fn is_near(&self, member: MemberId) -> bool {
         self.members
             .get(&member)
             .is_some_and(|known| self.marks.front().is_none_or(|(_, due)| known.executed >= *due))
     }
 
-    /// Checks the age of this primary's unexecuted decrees at each heartbeat. If some have waited for a whole majority timeout, returns a
-    /// member that has executed them. That member's application may decline to lead, so the members are asked in turn [V7-57].
+    /// Called at each heartbeat. If this primary has left committed decrees unapplied for a whole majority timeout, returns a successor
+    /// that has applied them. Successors are tried round-robin, because a member's application may decline to lead [V7-57].
     pub(super) fn better_primary(&mut self, cx: &Context) -> Option<MemberId> {
         self.backlog.push_back((cx.now, cx.passed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.majority_timeout();
@@ -115,8 +116,8 @@ impl Pace {
         }
     }
 
-    /// Decides at each heartbeat whether the writes are slowed. They are not slowed if a member reports no position, because that member
-    /// may be close behind. The primary does not wait for a member whose execution hangs, because that would stop the set.
+    /// Decides at each heartbeat whether to throttle writes. There is no throttling if a member's progress is unknown, because that member
+    /// may be nearly up to date. A member whose execution hangs is ignored, because waiting for it would stop the set.
     pub(super) fn review(&mut self, cx: &Context) {
         self.marks.push_back((cx.now, cx.executed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.election_delay;
@@ -140,7 +141,7 @@ impl Pace {
         let (credit, was_holding) = (self.brake.map_or(0, |brake| brake.credit), self.holds_requests());
         self.brake = nearest.filter(|_| !cx.excuses_lag).and_then(|(member, known)| {
             let is_near = known.executed >= due;
-            // If all waiting requests were released at once, the member would fall far behind again.
+            // Keep throttling while requests are still held back. Releasing them all at once would put the member far behind again.
             (!is_near || was_holding).then(|| {
                 RareBranch::Throttled.reached();
                 Brake { member, is_near, credit: if is_near { VOTE } else { credit.min(VOTE) } }

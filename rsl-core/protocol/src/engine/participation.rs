@@ -1,5 +1,4 @@
-//! Who participates at present: whether this replica does, and whether a majority of the members of a proposed change
-//! would.
+//! Determines whether this replica participates in its set, and whether a majority of a proposed configuration would participate.
 
 use std::fmt;
 
@@ -41,7 +40,7 @@ pub enum Unready {
 }
 
 impl Unready {
-    /// The reason that follows from a role alone.
+    /// Returns why a replica in `role` is not ready, or `None` for a primary or a secondary.
     #[must_use]
     pub const fn of_role(role: Role) -> Option<Unready> {
         match role {
@@ -155,7 +154,7 @@ pub(super) fn absence(
         return Some(Absence::OtherMember(answer.header.member));
     }
     let known = cx.configuration.members.get(node.id);
-    // If the configuration has this port already, a mismatch is allowed, because the application may map the member to another port.
+    // Allow a port mismatch if the member already has this port in the current configuration, because the application may remap ports.
     let is_in_use = known.is_some_and(|known| known.rsl_port == node.rsl_port);
     if let Some(port) =
         announcement.map(|own| own.rsl_port).filter(|port| *port != node.rsl_port && !is_in_use)
@@ -164,9 +163,8 @@ pub(super) fn absence(
     }
     let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
     if known.is_some() {
-        // A member that has the newest vote counts as following, because its acknowledgement of this primary's first
-        // vote may be on its way. That does not hold with a state on disk, because a member gets the votes before it
-        // has the state.
+        // Treat a member as following if it has the newest vote, because its first acknowledgement to this primary may still be in flight.
+        // This does not apply with a state on disk, where a member receives votes before it has the state.
         let is_level = cx.newest_in(&answer.header).position == cx.accepted.position();
         let has_vote = works && is_level && !cx.settings.stores_state;
         return (!follows && !has_vote).then_some(Absence::NotFollowing);

@@ -26,7 +26,7 @@ use crate::wire::{EncodeError, Header, Named, PrimaryCookie, Vote, VoteContent};
 
 pub(super) use forwarded::Share;
 
-/// The calls of the application that wait for a vote.
+/// The tokens of the application's calls that are waiting for one vote to be committed.
 #[derive(Debug, Default)]
 pub(super) struct Proposal {
     /// One token per request; empty if the vote has no request of this replica.
@@ -39,13 +39,12 @@ pub(super) struct Proposal {
 #[derive(Debug)]
 pub(super) struct Outstanding {
     pub(super) vote: Vote,
-    /// The calls of the application that wait for this vote.
+    /// The application's calls that are waiting for this vote to be committed.
     pub(super) proposal: Proposal,
-    /// The append of this replica's own copy.
+    /// The number of the append that writes the vote to the local log.
     seq: AppendSeq,
     pub(super) proposed_at: Instant,
-    /// A running total of the bytes in flight: the length of this vote plus the `total` of the vote in flight before
-    /// it.
+    /// The cumulative size in bytes: the size of this vote plus the `total` of the previous vote in flight.
     total: u64,
 }
 
@@ -55,8 +54,7 @@ pub(super) struct Proposer {
     /// The application knows that this replica is the primary. This flag lags behind `role`: it is set when the first vote of a new primary
     /// is chosen, and cleared after the role is lost [PROTO-128].
     is_primary: bool,
-    /// The decree that each member has acknowledged, among the votes in flight. An acknowledgement of a linked vote also counts for the
-    /// earlier votes.
+    /// The highest decree in flight that each member has acknowledged. With pipelining, an acknowledgement also covers all earlier decrees.
     acks: BTreeMap<MemberId, Decree>,
     /// When the primary checks whether to resend its outstanding vote.
     resend_at: Option<Instant>,
@@ -76,10 +74,9 @@ pub(super) struct Proposer {
     /// This primary makes no progress. It proposes nothing and sends no heartbeats, so that the others may elect a
     /// successor.
     is_stalled: bool,
-    /// Since when the primary waits for the set to have an identity. It proposes nothing from the queue
-    /// meanwhile [V7-26].
+    /// The time at which the primary started to wait for the set's identity. While this is set, no queued vote is proposed [V7-26].
     awaits_identity: Option<Instant>,
-    /// The mean length of the last votes with requests.
+    /// The average size of the recent votes that contained requests.
     usual_len: u64,
     /// The writes are slowed, so a batch may not grow beyond `usual_len`. Larger batches would cancel the slowdown.
     is_slowed: bool,
@@ -107,8 +104,8 @@ impl Proposer {
         self.relinquishing
     }
 
-    /// Whether this primary has just proposed the vote that gives up leadership. The result stays true only briefly, because a vote that is
-    /// not chosen soon may need a member that has to catch up from this primary first.
+    /// Returns true for a short time after this primary has proposed the vote with which it steps down. The time is limited because
+    /// committing that vote may require another member to catch up from this primary first.
     pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
         self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
     }
@@ -121,8 +118,8 @@ impl Proposer {
         self.is_stalled
     }
 
-    /// Whether a primary tells the others that it is alive. A primary that is draining or stalled stays silent, so that
-    /// the others elect a successor.
+    /// Returns true if this primary should still signal that it is alive. A draining or stalled primary stays silent, so that the other
+    /// members elect a successor.
     pub(super) const fn holds_office(&self) -> bool {
         !self.draining && !self.is_stalled
     }
@@ -144,8 +141,9 @@ impl Proposer {
         mem::replace(&mut self.is_slowed, yes)
     }
 
-    /// Since when this primary has made no progress. Either a vote waits while no vote is chosen and no long message is being transmitted,
-    /// or requests wait for the set's identity to be stored, which never happens on a hanging disk.
+    /// Returns the time since which this primary has been waiting without progress. For a vote in flight, a commit or the traffic of a long
+    /// message counts as progress. Queued requests may also be waiting for the set's identity to be persisted, which never completes on a
+    /// hanging disk.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
         let for_identity = self.awaits_identity.filter(|_| self.has_queued_votes() && !cx.decides_alone());
         let since = self.waits_since().filter(|_| !cx.decides_alone());
@@ -153,8 +151,8 @@ impl Proposer {
         Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
     }
 
-    /// When part of a long message was last exchanged with a voter that has not acknowledged the oldest vote. Traffic with other members
-    /// does not count, because it may consist only of forwarded requests.
+    /// Returns the last time at which a long message made progress. Only voters that have yet to acknowledge the oldest vote count, because
+    /// traffic with other members may be just forwarded requests.
     fn moved_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
         let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
@@ -165,7 +163,7 @@ impl Proposer {
         moving.filter_map(|(_, peer)| peer.moved_at).max()
     }
 
-    /// The largest vote that requests are batched into.
+    /// Returns the size limit for batching requests into one vote.
     fn batch_limit(&self, cx: &Context) -> u64 {
         let longest = cx.settings.limits.batched_bytes.min(cx.vote_limit);
         longest.min(if self.is_slowed { self.usual_len } else { u64::MAX })
@@ -183,7 +181,7 @@ impl Proposer {
         self.resend_at
     }
 
-    /// Whether this replica is primary, the application knows it, and it has not given up.
+    /// Returns true if this replica is primary, has notified the application of that, and is not stepping down.
     pub(super) fn leads(&self, cx: &Context) -> bool {
         cx.role == Role::Primary && self.is_primary && !self.relinquishing
     }
@@ -193,13 +191,14 @@ impl Proposer {
         cx.role == Role::Primary && self.chosen_at.is_some()
     }
 
-    /// The fence of this term: the last decree at which an earlier primary's proposal can be chosen. A majority has accepted this primary's
-    /// first vote. So an earlier primary has proposed at most one decree beyond that vote, or its votes in flight can no longer be chosen.
+    /// Returns this term's fence: the highest decree at which an earlier primary's proposal can still be committed. The fence is known once
+    /// a majority has accepted this primary's first vote. An earlier primary was then at most one decree ahead of that vote, or else its
+    /// votes in flight can no longer be committed.
     pub(super) fn fence(&self, cx: &Context) -> Option<Decree> {
         self.is_established(cx).then_some(self.fence)
     }
 
-    /// The time of the last proposal, if this primary takes requests and has no vote in flight.
+    /// Returns the time of the last proposal if this primary is idle, which means that it accepts requests and has no vote in flight.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         (self.refusal().is_none() && self.outstanding.is_empty() && !self.is_stalled)
             .then_some(self.proposed_at)
@@ -229,8 +228,8 @@ impl Proposer {
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // Stop proposing if no vote has been chosen for a majority timeout. Otherwise the traffic of new long votes would count as
-        // progress, and hide that the primary is stalled.
+        // Stop proposing if nothing has been committed for a majority timeout. Otherwise sending new long votes would count as progress,
+        // and would hide the stall.
         let progress_at = self.chosen_at.max(self.waits_since());
         let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
         // The first vote of a term is in flight alone, because the application learns that this replica is primary only
@@ -254,13 +253,13 @@ impl Proposer {
         self.acks.clear();
         (self.resend_at, self.is_stalled, self.is_slowed) = (None, false, false);
         if cx.role != Role::Primary {
-            // A primary that has lost its ballot to another one is an ordinary replica again [HARD-317].
+            // Clear the flag, so that a deposed primary behaves like any other replica again [HARD-317].
             self.relinquishing = false;
             self.queue.drop_forwarded();
         }
     }
 
-    /// This replica has won an election. The application starts no decree before the first vote is chosen [PROTO-129].
+    /// Resets the proposer after this replica has won an election. Pauses execution until the term's first vote is committed [PROTO-129].
     pub(super) fn begin_term(&mut self, cx: &Context, out: &mut Emitter) {
         self.awaits_identity = self.awaits_identity.and(Some(cx.now));
         self.outstanding.clear();
@@ -273,7 +272,7 @@ impl Proposer {
         }
     }
 
-    /// Why this replica takes no request and no change of the members.
+    /// Returns why this replica rejects requests and membership changes, or `None` if it accepts them.
     const fn refusal(&self) -> Option<AbortReason> {
         if !self.is_primary {
             Some(AbortReason::NotPrimary)
@@ -340,7 +339,8 @@ impl Proposer {
         freshest.repropose(Header { payload: cx.passed.0, ..header }, cookie)
     }
 
-    /// Encodes the first queued vote, or an empty one. Returns it with the calls and the forwarded batches that it contains.
+    /// Builds the next vote from the head of the queue, or an empty vote if `takes_queued` is false. Returns the vote, its request tokens
+    /// and its forwarded batches.
     pub(super) fn next_vote(
         &mut self,
         cx: &Context,
@@ -417,8 +417,8 @@ impl Proposer {
         self.acks.values().filter(|acknowledged| **acknowledged >= decree).count()
     }
 
-    /// Takes the oldest vote in flight if it is chosen. While a checkpoint is due, this replica's own copy has to be
-    /// durable too.
+    /// Removes and returns the oldest vote in flight if a majority has accepted it. While a checkpoint is due, the vote must also be
+    /// durable in the local log.
     pub(super) fn take_chosen(
         &mut self,
         cx: &Context,
@@ -445,7 +445,7 @@ impl Proposer {
         }
     }
 
-    /// The newest vote in flight, unless this member has acknowledged it.
+    /// Returns the newest vote in flight if `member` has not acknowledged it yet.
     pub(super) fn unacknowledged_by(&self, member: MemberId) -> Option<&Vote> {
         let newest = &self.outstanding.back()?.vote;
         self.acks.get(&member).is_none_or(|decree| *decree < newest.decree()).then_some(newest)
@@ -474,7 +474,7 @@ impl Proposer {
         }
         let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
         if cx.settings.fast_failover && newest.vote.encoded().len() <= SHORT_VOTE {
-            // A member that was behind has dropped the vote, and it acknowledges only a vote that is sent to it.
+            // Resend early. A lagging member has dropped the vote, and does not acknowledge the votes that it fetches while catching up.
             out.resend_to_idle(cx, &message, has_answered);
         } else {
             out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);

@@ -13,8 +13,8 @@ use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
 
 impl Engine {
-    /// Decides whether this primary is stalled. It makes progress while its waiting votes get chosen and executed, or while a long message
-    /// is being transmitted. Otherwise it is stalled, even if the members answer it.
+    /// Updates whether this primary is stalled. Progress means that pending votes are committed and applied, or that a long message is
+    /// being transmitted. Replies from members alone do not count as progress.
     pub(super) fn watch_progress(&mut self) {
         if self.cx.role != Role::Primary || self.cx.stopped {
             return;
@@ -51,7 +51,7 @@ impl Engine {
         }
     }
 
-    /// Whether the first queued vote may be proposed when there is room.
+    /// Returns true if a vote is queued and may be proposed as soon as the limit on votes in flight allows.
     pub(super) fn takes_queued(&self) -> bool {
         // A draining primary (one that takes no more requests) is never slowed. It sends no heartbeats, so it would get no reports that
         // could end the slowdown.
@@ -95,7 +95,8 @@ impl Engine {
         }
     }
 
-    /// Names the voter that can take over soonest. The message leaves before the vote that gives up leadership [V7-57].
+    /// Announces as successor the voter that can take over soonest. The message is sent before the vote with which this primary steps
+    /// down [V7-57].
     fn name_successor(&mut self) {
         let (cx, pace) = (&self.cx, &self.pace);
         let has_acknowledged = |member| {
@@ -109,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// Tells each member where its forwarded batches are in the vote for `decree`, before that vote leaves.
+    /// Tells each member the positions of its forwarded batches within `decree`. Called before the vote is sent.
     fn tell_places(&mut self, decree: Decree, mut shares: Vec<Share>) {
         shares.sort_by_key(|share| share.member);
         for own in shares.chunk_by(|a, b| a.member == b.member) {
@@ -122,9 +123,8 @@ impl Engine {
         self.proposer.set_newest_shares(shares);
     }
 
-    /// Tells each member which of its batches this primary will never propose, so that the member can send them to the
-    /// next primary. The member cannot find that out alone: searching the log for the bytes of a request may find
-    /// another caller's equal request.
+    /// Tells each member which forwarded batches this primary will never propose, so that the member can retry them with the next primary.
+    /// The member cannot tell from the log, because another caller may have submitted an identical request.
     fn end_forwarding(&mut self) {
         for member in self.heartbeats.subscribers().chain([self.cx.settings.member]) {
             let ended = Named::ForwardsEnded(self.cx.term_header(), self.proposer.last_proposed(member));
@@ -172,8 +172,8 @@ impl Engine {
         }
     }
 
-    /// Handles a `VoteLearned`, which shows that a non-voting member participates. A voting member sends this answer
-    /// only while it lacks the application's state, and then it does not count as participating.
+    /// Handles a `VoteLearned`, the acknowledgement of a non-voting member. The message is ignored if it comes from a voter, because a
+    /// voter sends it only while it lacks the application's state.
     pub(super) fn on_vote_learned(&mut self, header: &Header) {
         if self.cx.role == Role::Primary && !self.cx.is_voter(header.member) {
             self.cx.note_peer_vote(header.member, header.decree, header.payload);
@@ -236,21 +236,21 @@ impl Engine {
         if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
-        // During a handover the empty vote waits longer. The successor's Prepare needs a disk write, and a vote during that time would
-        // invalidate the Prepare.
+        // Delay the empty vote during a handover. The successor's Prepare needs a disk write, and a new vote during that write would make
+        // the Prepare stale.
         let grace = if self.handover.holds_requests() { self.cx.election_delay / 4 } else { Duration::ZERO };
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval + grace)
     }
 
-    /// Whether the primary still has to propose votes to reach the fence. The fence is the last decree at which an earlier primary's
-    /// proposal can be chosen. False unless a member with forwarded requests may be waiting for that decree.
+    /// Returns true if the primary must propose more votes to reach the fence, the highest decree at which an earlier primary's proposal
+    /// can be committed. This is needed only if a member may be waiting for the outcome of forwarded requests.
     fn lacks_fence(&self) -> bool {
         let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
         is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
     }
 
-    /// Whether the primary can leave out the empty vote. It cannot after a vote with requests: only a later vote proves
-    /// in the logs that those requests are chosen, and a restore needs that proof.
+    /// Returns true if an idle primary can skip the periodic empty vote. A vote with requests must always be followed by another vote,
+    /// because a restore has no other proof that the requests were committed.
     fn needs_no_vote(&self) -> bool {
         self.cx.settings.fast_failover
             && self.proposer.is_established(&self.cx)
@@ -320,8 +320,7 @@ impl Engine {
             && !self.handover.holds_requests()
     }
 
-    /// Releases the secondaries from their leases, so that they can elect a successor. The caller has made
-    /// `asks_for_lease` false.
+    /// Releases the secondaries from their leases, so that they can elect a successor. `asks_for_lease` must already be false.
     pub(super) fn give_up_lease(&mut self) {
         if self.cx.settings.read_lease.is_some() {
             self.heartbeats.forget_leases();
@@ -330,8 +329,7 @@ impl Engine {
         }
     }
 
-    /// Until when this primary's lease guarantees that no other primary gets a vote chosen. `None` if it has no lease
-    /// at present.
+    /// Returns the expiry of this primary's lease, or `None` if it holds no lease. Until then, no other primary can commit a vote.
     pub(super) fn lease_until(&self) -> Option<Instant> {
         let length = self.cx.settings.read_lease.filter(|_| {
             self.asks_for_lease() && self.proposer.is_established(&self.cx) && !self.cx.stopped

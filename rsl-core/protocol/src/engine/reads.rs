@@ -26,7 +26,7 @@ use crate::wire::{Header, Named, StatusResponse};
 
 /// If the members that were asked first have not answered within this time, all are asked.
 const FIRST_CHOICE: Duration = Duration::from_millis(4);
-/// Once in this many rounds, the read index query goes to all members at once, because another member may have become the quickest.
+/// One in this many read index queries is sent to all members, to find out whether another member now replies faster.
 const ALL_EVERY: u64 = 64;
 
 /// The number of a read. Later reads have higher numbers.
@@ -41,20 +41,20 @@ struct Round {
     asked_at: Instant,
     /// When to ask all members, if only some were asked.
     widens_at: Option<Instant>,
-    /// The configuration that was asked.
+    /// The configuration number at the time of the query.
     configuration: u32,
     /// This replica's ballot, if it was primary when it asked.
     led: Option<Ballot>,
-    /// This replica's own answer: its newest accepted decree, or the last passed decree if it is primary. 0 if it does
-    /// not vote.
+    /// This replica's contribution to the read index. A primary uses its last committed decree, other voters use their newest accepted
+    /// decree, and a non-voting member uses 0.
     own: Decree,
-    /// The decree of each member that has answered. 0 if the member has only confirmed this primary's ballot.
+    /// The decree that each member has reported. It is 0 if the reply only confirms that this replica is still primary.
     answers: BTreeMap<MemberId, Decree>,
 }
 
 impl Round {
-    /// The read index: the highest decree in the answers of a majority. Of several majorities, the one with the lowest
-    /// result counts, so that a member with a wrong report delays no read.
+    /// Returns the read index, which is the highest decree reported by a majority. If more members have replied, the majority with the
+    /// lowest decrees is used, so that one wrong reply cannot delay reads.
     fn decree(&self, others_needed: usize) -> Option<Decree> {
         let mut answers: Vec<Decree> = self.answers.values().copied().collect();
         answers.sort_unstable();
@@ -65,17 +65,17 @@ impl Round {
     }
 }
 
-/// The reads that wait for their read index to pass.
+/// Tracks the consistent reads that are waiting for their read index to be committed.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndex {
-    /// The last read, if it began after the last query was sent.
+    /// The newest read that is not yet covered by a query.
     waiting: Option<ReadToken>,
-    /// The read index queries whose resulting decree has not passed yet, by query number.
+    /// The pending rounds, by query number. A round is pending until its read index is committed.
     rounds: BTreeMap<u64, Round>,
     /// The number of read index queries so far.
     asked: u64,
     asked_at: Option<Instant>,
-    /// The members that had answered when the last round ended.
+    /// The members that replied in time for the last completed round.
     quickest: Vec<MemberId>,
     /// The shortest time between two read index queries.
     interval: Duration,
@@ -91,7 +91,7 @@ impl ReadIndex {
         self.interval = interval;
     }
 
-    /// Takes the newest read whose read index has passed since the last call, and that index.
+    /// Returns the newest read that has become ready since the last call, together with its read index.
     pub(super) const fn take_found(&mut self) -> Option<(ReadToken, Decree)> {
         self.found.take()
     }
@@ -100,14 +100,14 @@ impl ReadIndex {
         self.waiting.is_some()
     }
 
-    /// Serves the waiting reads without a query. Under a lease, the last decree that has passed here is their read index.
+    /// Serves the waiting reads without querying other members. Under a lease, the read index is the last locally committed decree.
     pub(super) fn serve_under_lease(&mut self, cx: &Context) {
         RareBranch::LeaseRead.reached();
         self.found = self.waiting.take().map(|last| (last, cx.passed));
     }
 
-    /// Starts a round for the waiting reads, ends the rounds whose decree has passed, and repeats the rounds that had
-    /// no result.
+    /// Starts a query round for the waiting reads, completes the rounds whose read index is committed, and retries the rounds that have
+    /// failed.
     pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         if self.waiting.is_none() && self.rounds.is_empty() {
             return;
@@ -120,7 +120,7 @@ impl ReadIndex {
         let (now, passed, configuration) = (cx.now, cx.passed, cx.configuration.number);
         let ReadIndex { waiting, rounds, found, quickest, .. } = self;
         rounds.retain(|_, round| {
-            // If the configuration has changed since the query, other members may have chosen later decrees.
+            // A configuration change invalidates the round, because the new members may have committed later decrees.
             let is_valid = follows && round.configuration == configuration;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
                 Some(decree) if is_valid => {
@@ -141,7 +141,7 @@ impl ReadIndex {
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
             send_query(cx, out, number, Destination::AllPeers);
         }
-        // A round has ended and made room, so the next round for the waiting reads can start at once.
+        // If a finished round has freed a slot, start the next round at once.
         if was_full && !self.is_full(cx) {
             self.run(cx, out, proposer);
         }
@@ -161,7 +161,7 @@ impl ReadIndex {
         }
     }
 
-    /// When [`run`](Self::run) has something to do without an input.
+    /// Returns the time at which [`run`](Self::run) must be called even if no event arrives.
     pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
         if self.waiting.is_none() && self.rounds.is_empty() {
             return None;
@@ -172,8 +172,7 @@ impl ReadIndex {
         late.chain(self.may_ask(cx).then_some(next)).min()
     }
 
-    /// Whether a new round may start: reads wait, the last round has enough answers, and there is room for another
-    /// round.
+    /// Returns true if a new round may start. That requires a waiting read, a majority of replies for the previous round, and a free slot.
     fn may_ask(&self, cx: &Context) -> bool {
         let is_open =
             self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
@@ -210,8 +209,8 @@ impl ReadIndex {
         first.into_iter().for_each(|member| send_query(cx, out, number, Destination::Peer(member)));
     }
 
-    /// The members whose answers are likely to be enough. An empty list means that all members are asked. That is
-    /// always so with votes in flight, because any member's disk may then delay its answer.
+    /// Returns the fastest members that complete a majority, or an empty list if all members should be queried. All are queried while votes
+    /// are in flight, because a disk write may then delay any member's reply.
     fn first_to_ask(&self, cx: &Context, proposer: &Proposer) -> Vec<MemberId> {
         let is_calm = proposer.is_established(cx) && !proposer.has_votes_in_flight();
         let quickest = self.quickest.iter().copied().filter(|member| cx.is_voter(*member));
@@ -220,7 +219,7 @@ impl ReadIndex {
         if is_calm && is_enough && !self.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
     }
 
-    /// Counts an answer, unless the member may have lost its history. Such a member does not vote either.
+    /// Records a reply to a read index query. The reply is ignored if its sender may have lost data, because such a member does not vote.
     pub(super) fn on_response(&mut self, cx: &Context, number: u64, response: &StatusResponse) {
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
         if knows_votes.contains(&response.state)
@@ -235,8 +234,7 @@ impl ReadIndex {
     }
 }
 
-/// Whether this replica follows the votes of the set. In any other role, reads wait, because the replica may have lost
-/// its history.
+/// Returns true if this replica is a running primary or secondary. In any other role the replica may have lost data, so reads must wait.
 fn follows_votes(cx: &Context) -> bool {
     !cx.stopped && matches!(cx.role, Role::Primary | Role::Secondary)
 }

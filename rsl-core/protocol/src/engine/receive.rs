@@ -82,8 +82,8 @@ impl Engine {
             }
             Named::Vote(vote) => self.cache_vote(from, vote),
             message => {
-                // Most calls of the engine handle one message. The default capacity of four would be too large for the allocator's fast
-                // path.
+                // Reserve only two slots, because most calls handle a single message. The default capacity of four is too large for the
+                // allocator's fast path.
                 if deferred.is_empty() {
                     deferred.reserve_exact(2);
                 }
@@ -203,7 +203,7 @@ impl Engine {
             return;
         }
         self.leadership.heard_vote(&self.cx, vote.ballot());
-        // The cache needs no limit while the acceptor keeps up, because the acceptor then takes all votes in this call of the engine.
+        // Limit the cache only if votes have to wait. Otherwise the acceptor drains the cache during this call of the engine.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
         self.acceptor.cache_verified(
             &self.cx,
@@ -278,9 +278,9 @@ impl Engine {
         }
     }
 
-    /// Answers an inquiry. A member that has lost its disk may have acknowledged a vote that is not durable here yet.
-    /// So the answer names that vote too, and waits for the log. On the learn port, the answer names only the durable
-    /// state and leaves at once.
+    /// Replies to an inquiry about this replica's newest vote and promise. The reply includes pending log writes and waits until they are
+    /// durable, because the sender may have acknowledged those votes before losing its disk. On the learn port, the reply covers only the
+    /// durable state and is sent at once.
     fn on_inquiry(&mut self, from: &Origin, query: &Header, number: u64) {
         if !self.may_answer(query) {
             return;
@@ -314,8 +314,8 @@ impl Engine {
             configuration: state.configuration,
             ..self.cx.own_header(newest.ballot)
         };
-        // The header names the owner of a linked vote's ballot by its index among the present members. So a vote of an
-        // earlier configuration is reported without that ballot.
+        // Omit the linked ballot if the vote belongs to an earlier configuration. The header encodes the ballot's owner as an index into
+        // the current member list.
         let is_current = state.configuration == self.cx.configuration.number;
         StatusResponse {
             header: if is_current { self.cx.with_newest(header, &state.newest) } else { header },
@@ -332,7 +332,7 @@ impl Engine {
         }
     }
 
-    /// Handles a signal about leadership. It counts only if it has the promised ballot.
+    /// Handles a leadership signal. The signal is ignored unless it carries the ballot that this replica has promised.
     fn on_signal(&mut self, from: &Origin, signal: &Named) {
         let header = signal.header();
         let is_current =
@@ -359,7 +359,7 @@ impl Engine {
         }
     }
 
-    /// Handles a message between a primary and its subscribers. It counts only if it belongs to the present term.
+    /// Handles a message between a primary and its subscribers. Messages from other terms are ignored.
     fn on_subscriber_message(&mut self, from: &Origin, message: Named) {
         let header = message.header();
         let sender = header.member;

@@ -31,8 +31,7 @@ impl Engine {
         self.out.apply(Apply::MembersPersisted);
     }
 
-    /// DECIDE: a vote for another member set is chosen. Tells the other members and changes the configuration
-    /// [PROTO-71].
+    /// DECIDE: handles a committed membership change. Notifies the other members and switches to the new configuration [PROTO-71].
     pub(super) fn decide(&mut self, vote: &Vote, proposal: Proposal) {
         assert!(self.cx.log.all_durable(), "a decided vote is durable here");
         let mut header = self.cx.own_header(vote.ballot());
@@ -42,9 +41,9 @@ impl Engine {
         self.log_decision(header, proposal);
     }
 
-    /// Handles a decision: the accepted vote for another member set is chosen [PROTO-143]. A decision with a
-    /// lower ballot than the accepted one has the same value [HARD-337]. `live`: the decision came in a
-    /// message, not in a learned log record.
+    /// Handles a `ReconfigurationDecision`, which says that the accepted membership change is committed [PROTO-143]. A decision with a
+    /// lower ballot is valid too, because it has the same value [HARD-337]. `live` is true for a message, and false for a fetched log
+    /// record.
     pub(super) fn on_decision(&mut self, header: &Header, live: bool) {
         let accepted = self.cx.accepted.position();
         if header.decree != accepted.decree || header.ballot > accepted.ballot {
@@ -94,8 +93,8 @@ impl Engine {
         self.membership.leave_configuration(&self.cx);
         let is_added = |id: &MemberId| *id != self.cx.settings.member && !self.cx.peers.contains_key(id);
         let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
-        // The added members send no status query before they have a checkpoint, so the log files that they will need have to be kept from
-        // now on.
+        // Start retaining log files for the added members now. They send no status query until they have a checkpoint, which would be too
+        // late.
         added
             .into_iter()
             .for_each(|member| self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO));
@@ -145,9 +144,9 @@ impl Engine {
         }
     }
 
-    /// Handles a peer's report that a configuration is defunct [PROTO-155]. A report about the current
-    /// configuration leads to a status round. A report about an earlier one counts if that configuration is the
-    /// next to become defunct, or if a second member confirms it [HARD-307] [HARD-21].
+    /// Handles a peer's report that a configuration is defunct (retired) [PROTO-155]. A report about the current configuration triggers a
+    /// status round. A report about an earlier configuration needs confirmation by a second member, unless all older configurations are
+    /// already defunct [HARD-307] [HARD-21].
     pub(super) fn on_defunct(&mut self, from: &Origin, header: &Header) {
         let number = header.configuration;
         if number <= self.membership.defunct()
@@ -171,9 +170,9 @@ impl Engine {
         self.membership.count_defunct_report(&self.cx, &mut self.out, header);
     }
 
-    /// Handles an invitation to a later configuration: learns from the sender [PROTO-152]. A primary does not step down for a non-member.
-    /// Any other replica accepts even a non-member's invitation, because the sender's history may lead to a set that this replica belongs
-    /// to [DEC-17] [HARD-309]. A member of a working set ignores an invitation that the votes of its primary contradict [HARD-391].
+    /// Handles an invitation to a later configuration by catching up from the sender [PROTO-152]. A primary ignores invitations from
+    /// non-members. Other replicas accept them, because the later configuration may include this replica [DEC-17] [HARD-309]. An invitation
+    /// is also ignored if it contradicts the votes of a live primary [HARD-391].
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
         self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
@@ -186,8 +185,8 @@ impl Engine {
         }
         let trusted =
             own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
-        // An inviter that has gone silent is ignored for a while. It may always be the first to invite again, and would
-        // then hide the other inviters [XFER-53].
+        // Ignore an inviter for a while after a transfer from it has timed out. Otherwise its invitations might always arrive first, and no
+        // other inviter would be tried [XFER-53].
         let is_free = self.learner.takes_invitation(&self.cx, join.header.member);
         if !is_free || !trusted || (own > 0 && !self.follows_invitation(join)) {
             return;
@@ -202,7 +201,8 @@ impl Engine {
         }
     }
 
-    /// Whether to fetch the inviter's log. False if fetching that log has not helped so far, and the inviter's checkpoint is new enough.
+    /// Returns true if this replica should fetch the inviter's log. Returns false if earlier fetches made no progress and the inviter's
+    /// checkpoint is recent enough to copy instead.
     fn may_learn_from(&self, join: &Join) -> bool {
         self.learner.has_log(join.header.member)
             || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))
@@ -222,9 +222,9 @@ impl Engine {
             return false;
         }
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
-        // A configuration ends with a decree, and nobody votes in it for a later decree [PROTO-23].
+        // If the invitation is correct, the current configuration has no votes from decree `first` on [PROTO-23].
         let first = Decree(join.header.decree.0.wrapping_add(1));
-        // A deposed primary may have had linked votes in flight beyond the configuration's last decree, so only passed decrees count.
+        // With pipelining, compare only committed decrees. A deposed primary may have proposed votes beyond the end of the configuration.
         let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
         let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
         if contradicted {

@@ -6,7 +6,7 @@ use crate::format::Progress;
 use crate::types::{Ballot, Configuration, Decree, Position};
 use crate::wire::Vote;
 
-/// All that an engine gets from the disk at its start.
+/// The state that the engine recovers from disk at startup.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Restart {
@@ -30,13 +30,12 @@ impl From<Recovered> for Restart {
 /// The result of restoring a working directory [STOR-59] [XFER-44].
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// The newest accepted vote. Without one: an empty vote with the empty ballot for decree 0, or for the
-    /// first decree of a configuration. Such a vote is not in the log.
+    /// The newest accepted vote. If there is none, this is an empty placeholder that is not in the log. The placeholder has the empty
+    /// ballot, and its decree is 0 or the first decree of the configuration.
     pub accepted: Vote,
     /// The highest ballot that was promised or accepted.
     pub promised: Ballot,
-    /// The last executed decree. Invariant, unless the votes are linked: `executed + 1 == accepted.decree()`, or both
-    /// are 0 [PROTO-25].
+    /// The last executed decree. Without pipelining, either `executed + 1 == accepted.decree()` holds, or both values are 0 [PROTO-25].
     pub executed: Decree,
     /// The configuration that belongs to the executed state.
     pub state_configuration: Configuration,
@@ -46,8 +45,8 @@ pub struct Recovered {
     pub checkpoint: Option<CheckpointInfo>,
     /// The highest defunct configuration number (`defunct.txt`).
     pub defunct: u32,
-    /// Set if a part of the history is missing [HARD-374]: the newest vote that this replica is known to have
-    /// accepted. The replica does not vote or stand for election before it has learned that decree again.
+    /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost [HARD-374]. The replica must fetch
+    /// that decree again before it votes or starts an election.
     pub relearn: Option<Position>,
     /// How much older the newest checkpoint is than the newest log file [XFER-32].
     pub checkpoint_lag: Duration,

@@ -9,7 +9,7 @@ use crate::types::{Decree, MemberId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Report {
-    /// A vote has had no majority for too long, and the primary steps down [DEC-2].
+    /// The primary steps down, because the vote for this decree timed out waiting for a majority [DEC-2].
     VoteOutstandingTooLong(Decree),
     /// No majority has answered anything for this long, and the primary steps down.
     MajorityLost(Duration),
@@ -40,7 +40,7 @@ pub enum Report {
     NoSuccessor,
     /// The log that this lagging member needs has grown beyond what this replica keeps for it.
     CannotGain(MemberId),
-    /// This replica has learned nothing after its checkpoint, and needs a newer one.
+    /// This replica needs a newer checkpoint, because it has fetched no log entries after its current checkpoint.
     CopiesAgain,
     /// The votes of a majority contradict what this member reports [HARD-391].
     Contradicted {
@@ -49,7 +49,7 @@ pub enum Report {
         /// What the member reports.
         claim: Claim,
     },
-    /// The engine has acted several times on what this member reports, without success [HARD-391].
+    /// The engine has acted on this member's reports several times, and could not confirm them [HARD-391].
     Unproved {
         /// The member.
         member: MemberId,

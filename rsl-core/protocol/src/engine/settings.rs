@@ -82,7 +82,7 @@ pub struct Parameters {
     /// A full log file causes a checkpoint only once the log written since the last checkpoint is at least half as large as that
     /// checkpoint.
     pub spaces_checkpoints: bool,
-    /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
+    /// True if the application keeps its state on disk. Checkpoints are then fast, but only the member that saved a checkpoint can use it.
     pub stores_state: bool,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,

@@ -91,7 +91,7 @@ impl Engine {
         self.cx.accepted.decree()
     }
 
-    /// The newest accepted vote, and the number of the configuration that votes.
+    /// Returns the position of the newest accepted vote, and the current configuration number.
     #[must_use]
     pub fn reached(&self) -> (Position, u32) {
         (self.cx.accepted.position(), self.cx.configuration.number)
@@ -146,9 +146,8 @@ impl Engine {
         self.cx.accepted.link().is_some()
     }
 
-    /// The position that the driver has to record as missing in the directory; after a restart, it comes back as
-    /// [`Recovered::relearn`](super::Recovered::relearn). The driver records a change before it performs the effects of the turn. `None`:
-    /// nothing is missing.
+    /// Returns the data-loss marker, or `None` if no data is missing. When the marker changes, the driver must persist it before performing
+    /// the effects of that call. After a restart, the driver passes it in as [`Recovered::relearn`](super::Recovered::relearn).
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
         self.admission.mark()
@@ -236,16 +235,16 @@ impl Engine {
         }
     }
 
-    /// The message that the driver sends to the learn port of each member that a change adds. The answer comes back as
-    /// an [`Event`](super::Event).
+    /// Builds the query for the members that a configuration change adds. The driver sends it to their learn ports, and passes each reply
+    /// to the engine as an [`Event`](super::Event).
     #[must_use]
     pub const fn question_for_newcomers(version: ProtocolVersion) -> Message {
         Message::inquiry(version, 0)
     }
 
-    /// Messages for the learn ports of the added members that have answered `question_for_newcomers` and have a new data directory. Each
-    /// message (an introduction) lets its receiver vote in the next configuration, despite any failure before then. `None` until a vote
-    /// that was proposed after the answers is chosen.
+    /// Returns the messages that let added members vote in the next configuration, even if a failure occurs before it starts. The driver
+    /// sends them to the learn ports. A member gets a message if it has a new data directory and has replied to `question_for_newcomers`.
+    /// Returns `None` until a vote proposed after those replies is committed.
     #[must_use]
     pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         self.admission.introductions(&self.cx)

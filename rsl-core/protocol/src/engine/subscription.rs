@@ -24,8 +24,9 @@ pub(super) struct Subscription {
     term: Term,
     /// The newest heartbeat, and when it came.
     heartbeat: Option<(Heartbeat, Instant)>,
-    /// How many requests were sent since the last heartbeat. `asks_at` is when the next request may leave.
+    /// The number of `Subscribe` requests sent since the last heartbeat.
     attempts: u32,
+    /// The earliest time for the next `Subscribe` request.
     asks_at: Instant,
     /// The connection to the primary has closed since the last heartbeat.
     is_closed: bool,
@@ -36,12 +37,12 @@ impl Subscription {
         self.is_closed
     }
 
-    /// The newest heartbeat of the present term, and when it came.
+    /// Returns the newest heartbeat of the current term, and its arrival time.
     pub(super) fn last_heartbeat(&self, cx: &Context) -> Option<(Heartbeat, Instant)> {
         self.heartbeat.filter(|_| self.term == cx.term())
     }
 
-    /// Takes a heartbeat of the present term. Returns false if a later one has arrived before.
+    /// Records a heartbeat of the current term. Returns false if the heartbeat is stale or a duplicate.
     pub(super) fn renew(&mut self, cx: &Context, heartbeat: Heartbeat) -> bool {
         if self.last_heartbeat(cx).is_some_and(|(last, _)| last.at >= heartbeat.at) {
             return false;
@@ -60,8 +61,7 @@ impl Subscription {
         self.is_closed = true;
     }
 
-    /// The connection to the primary has ended. The secondary subscribes again at once, because the answering heartbeat shows that the
-    /// primary lives.
+    /// Subscribes again immediately after the connection to the primary was reset. If the primary is alive, it replies with a heartbeat.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.asks_at = cx.now;
     }
@@ -72,18 +72,18 @@ impl Subscription {
             _ if !cx.settings.fast_failover => cx.election_delay,
             Some(_) if self.is_closed => cx.stagger(cx.promised.member),
             Some(_) => cx.election_delay,
-            // A primary that sends no heartbeats shows that it lives only by its empty votes.
+            // Without heartbeats, the periodic empty votes are the only sign that the primary is alive.
             None => cx.election_delay.max(3 * cx.settings.heartbeat_interval),
         }
     }
 
-    /// Whether this secondary still follows a primary that has answered none of its requests for a subscription.
+    /// Returns true if this secondary's primary has left all `Subscribe` attempts unanswered.
     pub(super) fn primary_gives_no_heartbeats(&self, cx: &Context) -> bool {
         let Subscription { term, heartbeat, attempts, .. } = *self;
         term == cx.term() && heartbeat.is_none() && attempts >= ATTEMPTS && cx.role == Role::Secondary
     }
 
-    /// When to ask the primary for a subscription: in a new term, and when its heartbeats have ended.
+    /// Returns when to send the next `Subscribe` request. A request is due in each new term, and whenever the primary's heartbeats stop.
     pub(super) fn deadline(&self, cx: &Context, forwarder: &Forwarder) -> Option<Instant> {
         let by_setting = cx.settings.fast_failover
             || cx.settings.takes_turns_to_save()

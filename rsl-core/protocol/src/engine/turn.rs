@@ -42,7 +42,8 @@ impl Engine {
         }
     }
 
-    /// Like [`handle`](Self::handle) before the deadline, for events that [concern](Self::concern) only reads.
+    /// A fast path of [`handle`](Self::handle) for events that [concern](Self::concern) only reads. It may be used only before the
+    /// deadline.
     pub fn handle_reads(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
         self.cx.now = now;
@@ -258,8 +259,8 @@ impl Engine {
                 self.bootstrap.on_call(&self.cx, &mut self.out, members, timeout, token)
             }
             Command::AttemptPromotion => {
-                // The replica asks the primary for a handover too. Without the primary's help a lease never ends, and
-                // under load some member is always ahead of this replica.
+                // Also ask the primary for a handover. An election alone could fail: the primary keeps renewing its lease, and under load
+                // some member is always ahead of this replica.
                 if self.subscription.last_heartbeat(&self.cx).is_some() {
                     self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
                 }

@@ -48,9 +48,9 @@ impl VoteCache {
         self.votes.front().map(|cached| cached.vote.decree())
     }
 
-    /// Adds a verified vote. Drops it unless it is newer than the last cached vote of the same sender
-    /// [PROTO-49]. Votes of other senders do not count, so that a rival's higher ballot does not hide a vote
-    /// [HARD-305]. If the votes have to wait, a full cache is emptied first [PROTO-50].
+    /// Adds a verified vote if it is newer than the last cached vote from the same sender [PROTO-49]. Votes from other senders are not
+    /// compared, so that a rival's higher ballot cannot suppress a vote [HARD-305]. If `waits` is true and the cache is full, the cache is
+    /// cleared first [PROTO-50].
     pub(super) fn push(&mut self, cached: CachedVote, waits: bool) {
         let position = cached.vote.position();
         let sender = cached.vote.header().member;
@@ -58,7 +58,7 @@ impl VoteCache {
         let is_old = |last: &CachedVote| {
             let last = last.vote.position();
             if cached.vote.is_linked() {
-                // A later term may begin at an earlier decree.
+                // Compare ballots first, because a later term may start at an earlier decree.
                 (position.ballot, position.decree) <= (last.ballot, last.decree)
             } else {
                 position.is_lower(&last) || position.is_same(&last)

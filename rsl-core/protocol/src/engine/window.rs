@@ -1,4 +1,4 @@
-//! Several votes in flight (protocol version 7) [V7-11..V7-21].
+//! Pipelining, which lets a primary have several votes in flight (protocol version 7) [V7-11..V7-21].
 //!
 //! By the rules of versions 1 to 6, a primary proposes a vote only when the previous vote is chosen, so each vote proves that its
 //! predecessor has passed. Version 7 separates the two: a vote names the vote before it and the last decree that has passed ([`Link`]). The
@@ -22,10 +22,9 @@ use crate::wire::{Link, Vote};
 /// How many votes a primary may have in flight, once the set uses linked votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The most votes without a majority.
+    /// The maximum number of votes in flight.
     pub votes: usize,
-    /// The primary proposes no further vote while the votes in flight, without the oldest, have at least this many
-    /// bytes.
+    /// The primary stops proposing while this many bytes or more are in flight. The oldest vote in flight is not counted.
     pub bytes: u64,
 }
 
@@ -39,22 +38,22 @@ impl Default for Window {
     }
 }
 
-/// The part of the log between the last passed decree and the newest vote.
+/// The uncommitted tail of the log, between the last committed decree and the newest vote.
 #[derive(Debug, Default)]
 pub(super) struct LogWindow {
     /// Whether this replica, as primary, may switch the set to linked votes (version 7), which allow several votes in flight.
     begins: bool,
     /// The newest vote that the primary has reported as chosen. This replica may receive the vote itself later.
     chosen: Option<Position>,
-    /// The accepted votes that have not passed, except the newest. Empty by the rules of versions 1 to 6.
+    /// The accepted but uncommitted votes, except the newest one. Always empty without pipelining.
     unpassed: VecDeque<Vote>,
-    /// The last vote that was logged for a decree that had passed already.
+    /// The position of the last re-proposal that was logged for an already committed decree.
     repeated: Option<Position>,
     /// The last vote that has passed since this replica started, if that vote is linked.
     last_passed: Option<Vote>,
 }
 
-/// The newest vote of a replica, as elections and learning compare it.
+/// Describes a replica's newest vote. Elections and catch-up use it to compare logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Newest {
     pub(super) position: Position,
@@ -66,13 +65,13 @@ impl Newest {
         Newest { position: vote.position(), is_linked: vote.is_linked() }
     }
 
-    /// Whether the linked vote at `vote` comes from the same primary as `self`, and is earlier. If so, the log holds that vote, or its
-    /// value under another ballot, because only a higher ballot replaces votes [V7-12].
+    /// Returns true if `vote` has the same ballot as this vote and a lower decree. The log then already holds the value of `vote`, possibly
+    /// under another ballot, because only a higher ballot replaces votes [V7-12].
     pub(super) fn includes(&self, vote: Position) -> bool {
         vote.ballot == self.position.ballot && vote.decree < self.position.decree
     }
 
-    /// Whether a log that ends with this vote has recovered or superseded the lost vote at `missing`.
+    /// Returns true if this vote equals or supersedes the lost vote at `missing`.
     pub(super) fn covers(&self, missing: Position) -> bool {
         let own = self.position;
         // A linked vote for a later decree may still have a lower ballot than the missing vote, so its ballot has to be
@@ -82,8 +81,8 @@ impl Newest {
             || (own.decree == missing.decree && is_newer)
     }
 
-    /// Whether a replica whose newest vote is `self` is behind a replica whose newest vote is `other`. If so, the first replica must not
-    /// become the primary of the second [V7-16].
+    /// Returns true if a log that ends with `self` is less up to date than a log that ends with `other`. A member must not help elect a
+    /// candidate whose log is behind its own [V7-16].
     pub(super) fn is_behind(&self, other: &Newest) -> bool {
         let (own, other_position) = (&self.position, &other.position);
         if self.is_linked && other.is_linked {
@@ -109,7 +108,7 @@ pub(super) enum Place {
 }
 
 impl LogWindow {
-    /// Takes the accepted votes between the last executed decree and the newest vote, as they were recovered from the log.
+    /// Fills the window at startup with the recovered votes between the last executed decree and the newest vote.
     pub(super) fn keep_unpassed(&mut self, cx: &Context, votes: Vec<Vote>) {
         let last = votes.last().map_or(cx.passed, Vote::decree);
         let first = votes.first().map_or(cx.passed.next(), Vote::decree);
@@ -124,12 +123,12 @@ impl LogWindow {
         self.begins = yes;
     }
 
-    /// Whether a member with this newest vote has something that this replica needs.
+    /// Returns true if a member whose log ends with `other` has entries that this replica needs.
     pub(super) fn is_ahead(&self, cx: &Context, other: &Newest) -> bool {
         let own = cx.newest();
         if own.is_linked || other.is_linked {
-            // A member with a re-proposal of the last passed decree is ahead too. Until this replica has that
-            // re-proposal, the members that accepted it would never promise this replica's ballot.
+            // A re-proposal of the last committed decree also counts as being ahead. The members that accepted it would reject this replica
+            // as a candidate until it has that re-proposal too.
             let first = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
             other.position.decree >= first && own.is_behind(other)
         } else {
@@ -137,7 +136,7 @@ impl LogWindow {
         }
     }
 
-    /// The accepted vote of a decree that has not passed, or the newest one.
+    /// Returns the accepted vote for `decree`. Only uncommitted votes and the newest vote are available.
     pub(super) fn vote_at<'a>(&'a self, cx: &'a Context, decree: Decree) -> Option<&'a Vote> {
         if decree == cx.accepted.decree() {
             return Some(&cx.accepted);
@@ -146,7 +145,7 @@ impl LogWindow {
         self.unpassed.get(usize::try_from(decree.0.checked_sub(first.0)?).ok()?)
     }
 
-    /// Where a received vote belongs [PROTO-77..79] [V7-12].
+    /// Classifies a received vote by its position relative to the local log [PROTO-77..79] [V7-12].
     pub(super) fn place_of(&self, cx: &Context, vote: &Vote) -> Place {
         let (position, current) = (vote.position(), cx.accepted.position());
         if !vote.is_linked() {
@@ -170,8 +169,7 @@ impl LogWindow {
         }
     }
 
-    /// Whether this replica's log equals the proposer's log up to the decree before `vote`. Passed decrees are the same
-    /// at all members.
+    /// Returns true if the local log matches the proposer's log up to the decree before `vote`. Committed decrees always match.
     pub(super) fn log_matches(&self, cx: &Context, vote: &Vote) -> bool {
         let before = vote.decree().previous();
         before <= cx.passed || self.vote_at(cx, before).is_some_and(|before| vote.is_linked_to(before))
@@ -181,19 +179,19 @@ impl LogWindow {
         self.last_passed = vote.is_linked().then(|| vote.clone());
     }
 
-    /// Whether `vote` is known to have the same decree and value as the vote that passed last.
+    /// Returns true if `vote` is known to have the same decree and value as the last committed vote.
     pub(super) fn repeats_passed(&self, vote: &Vote) -> bool {
         self.last_passed.as_ref().is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
     }
 
-    /// The ballot of a re-proposal of the last passed decree, if one was logged after that decree had passed. The log does not show that
-    /// the decree had already passed, so recovery would reject a following vote with a lower ballot [V7-21].
+    /// Returns the ballot under which the last committed decree was logged again after its commit, if it was. Recovery cannot tell that the
+    /// decree was already committed, so it would reject a following vote with a lower ballot [V7-21].
     pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
         self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
 
-    /// Prepares the window for the linked vote at `vote`. Keeps the previous newest vote if it has not passed, and drops the votes that
-    /// `vote` replaces.
+    /// Updates the window before a linked vote is accepted at position `vote`. Moves the current newest vote into the window if it is
+    /// uncommitted, and drops the votes that the new vote replaces.
     pub(super) fn make_room(&mut self, cx: &Context, vote: Position) {
         let decree = vote.decree;
         assert!(decree >= cx.passed, "what has passed remains");
@@ -210,7 +208,7 @@ impl LogWindow {
         while self.unpassed.pop_back_if(|vote| vote.decree() >= decree).is_some() {}
     }
 
-    /// Takes the oldest vote that has not passed, if it comes before `decree`.
+    /// Removes and returns the oldest uncommitted vote, if its decree is below `decree`.
     pub(super) fn take_before(&mut self, decree: Decree) -> Option<Vote> {
         self.unpassed.pop_front_if(|vote| vote.decree() < decree)
     }
@@ -230,8 +228,8 @@ impl LogWindow {
         (self.begins && cx.version.has_payload()).then_some(Link::Activation)
     }
 
-    /// Notes that the owner of the ballot in `chosen` has reported that vote as chosen. Only the owner's report counts,
-    /// because a replica that has learned an old vote may hold it under another ballot than the original one [XFER-16].
+    /// Records a primary's report that its vote at `chosen` is committed. Only the ballot's owner may report this, because a replica that
+    /// fetched an old vote may hold it under a different ballot [XFER-16].
     pub(super) fn hear_chosen(&mut self, chosen: Position) {
         if self.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree) {
             self.set_chosen(chosen);
@@ -247,8 +245,8 @@ impl LogWindow {
         self.chosen.filter(|chosen| chosen.ballot == ballot)
     }
 
-    /// The first decree that this replica needs from another member's log. With linked votes that includes its own
-    /// unpassed decrees, which may have to be replaced.
+    /// Returns the first decree to fetch from another member. With pipelining, the uncommitted local decrees are fetched again, because
+    /// they may have to be replaced.
     pub(super) fn learns_from(&self, cx: &Context) -> Decree {
         let newest = cx.accepted.decree();
         let first = if self.repeated_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };
@@ -256,7 +254,7 @@ impl LogWindow {
     }
 }
 
-/// Whether a vote of version 7 takes the place of values that this replica has accepted.
+/// Returns true if `vote` is pipelined (version 7) and overwrites values that this replica has accepted.
 pub(super) fn replaces_values(cx: &Context, vote: &Vote) -> bool {
     let (decree, newest) = (vote.decree(), cx.accepted.decree());
     vote.link().is_some()

@@ -97,8 +97,8 @@ impl BodyLayout {
         }
     }
 
-    /// The block that contains the data byte at `position`, if there are `data` bytes in total. `None` after
-    /// the end and for a raw body.
+    /// Returns the block that contains byte `position` of the application's data, whose total length is `data`. Returns `None` if
+    /// `position` is past the end or the body has no blocks.
     #[must_use]
     pub fn block_at(&self, position: u64, data: u64) -> Option<Block> {
         let full = self.block_data()?;

@@ -32,7 +32,7 @@ pub struct CheckpointHeader {
     pub size: u64,
     /// The size of the blocks in the body; 0 for a raw body.
     pub block_size: u32,
-    /// The vote for the first decree after the checkpoint, in its original protocol version.
+    /// The log entry for the first decree after the checkpoint, in its original protocol version.
     pub next_vote: Vote,
 }
 
@@ -89,8 +89,8 @@ pub enum HeaderEncodeError {
 const V4_FIELDS: u64 = 1 + 8 + 4;
 
 impl CheckpointHeader {
-    /// The header version for a replica that speaks `version`. The result is higher than `version` if a reader would otherwise mistake the
-    /// next vote for a header [HARD-42].
+    /// Returns the header version to write under protocol `version`. In versions 1 and 2, `next_vote` itself serves as the header. If that
+    /// vote has a later version, the later version is returned, so that readers do not misparse the file [HARD-42].
     #[must_use]
     pub fn version_for(version: ProtocolVersion, next_vote: &Vote) -> ProtocolVersion {
         if version.has_configuration() { version } else { version.max(next_vote.version()) }

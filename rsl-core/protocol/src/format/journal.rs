@@ -175,7 +175,7 @@ impl JournalBlock {
     }
 }
 
-/// The contents of `journal.dat`: where the newest records of the directory may be.
+/// The contents of `journal.dat`. It points to the journal that may hold the member's newest log records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalMark {
     /// The key that the replica's entries have in the journal.

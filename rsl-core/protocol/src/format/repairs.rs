@@ -31,7 +31,7 @@ pub enum Repair {
     Skip {
         /// The command.
         position: CommandPosition,
-        /// The members that have not reached the command, or are gone. While they are down, the skip does not wait for them.
+        /// The members that need not agree to the skip while they are down. They have not reached the command, or no longer exist.
         without: Vec<MemberId>,
     },
 }
@@ -136,7 +136,7 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Whether the command at this position may be the reason that the work is unfinished.
+    /// Returns true if the command at `position` may have caused this work to remain unfinished.
     #[must_use]
     pub fn covers(self, position: CommandPosition) -> bool {
         self.decree == position.decree && self.index.is_none_or(|index| index == position.index)

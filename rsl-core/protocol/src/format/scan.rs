@@ -47,8 +47,8 @@ pub enum Tail {
         /// The number of bytes.
         length: u64,
     },
-    /// The file ends inside a record, because a write was interrupted. If the file was filled with zeroes in advance, a damaged record with
-    /// a page of zeroes in it is an interrupted write too.
+    /// A write was interrupted, so the file ends inside a record. In a file that was preallocated with zeroes, this also covers a damaged
+    /// record that contains a page of zeroes.
     Torn(TailRecord),
     /// The first page is zero and other bytes follow, because a write was interrupted. This occurs only in a log file that was filled with
     /// zeroes in advance.

@@ -61,7 +61,7 @@ identifier! {
 }
 
 impl SetId {
-    /// An identity that several machines can compute from the same two checksums.
+    /// Derives an identity from two checksums. Machines with the same checksums get the same identity.
     #[must_use]
     pub const fn derived(first: u64, second: u64) -> SetId {
         SetId(((first as u128) << 64 | second as u128 | 1).to_be_bytes())
@@ -106,8 +106,7 @@ pub struct SetProposal {
 pub struct SetClaim {
     /// The identity, if it is settled. After that it never changes.
     pub settled: Option<SetId>,
-    /// The proposed identity with the highest ballot that this replica has accepted. If it has accepted no proposal, the highest one that
-    /// it has heard of.
+    /// The accepted proposal with the highest ballot. If this replica has accepted none, this is the highest proposal that it has seen.
     pub proposal: Option<SetProposal>,
 }
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 macro_rules! branches {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A branch that only faults, or an unusual order of events, lead to.
+        /// A code path that is reached only after a fault or an unusual order of events.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[non_exhaustive]
         pub enum RareBranch {
@@ -19,11 +19,11 @@ macro_rules! branches {
 }
 
 branches! {
-    /// A new member may vote, because the primary had already contacted the same process before it added the member.
+    /// A new member may vote, because the primary saw its process running before it was added.
     AdmittedAsKnown,
     /// A replica that may have lost data votes again, because all other members have answered.
     Returned,
-    /// A damaged log counts as complete again, because the replica has relearned the log's newest vote.
+    /// A replica's damaged log is complete again, because the replica has caught up to the last vote that it held.
     RelearnedAll,
     /// A new set or configuration starts after all its members have answered.
     BeganWithAll,
@@ -37,7 +37,7 @@ branches! {
     TooFewSound,
     /// A replica that may have lost data waits until a change of members is decided.
     AwaitedChange,
-    /// A replica discards answers to its inquiries and asks again, because another member may have lost data after they were given.
+    /// A replica repeats its inquiries, because the replies may predate another member's data loss.
     AskedAgain,
     /// A duplicate of a vote arrives after later votes from the same primary.
     LateVote,
@@ -45,12 +45,11 @@ branches! {
     ValuesReplaced,
     /// A secondary commits its newest vote, because an answer from the primary says that the vote is chosen.
     ChosenByAnswer,
-    /// A replica continues to catch up although the log that it fetches lacks the re-proposal of a vote.
+    /// A replica continues to catch up although a re-proposed vote is missing from the source's log.
     LearnedOverReproposal,
-    /// A replica that catches up from another member needs that member's checkpoint, because the log alone does not show which votes were
-    /// chosen.
+    /// A replica needs the source's checkpoint to catch up, because the source's log does not show which votes were committed.
     LearnedOverCheckpoint,
-    /// A replica that catches up inserts a synthetic vote, because the next decree has a higher ballot than its log.
+    /// While catching up, a replica logs a synthetic vote, because the next fetched vote has a higher ballot than its newest local vote.
     SyntheticVote,
     /// At startup, a replica finds that the logs are missing, or end before its own checkpoint.
     LogsMissing,
@@ -86,7 +85,7 @@ branches! {
     VotesStalled,
     /// A primary lets the others elect a successor, because its execution makes no progress.
     ExecutionStalled,
-    /// A primary slows its writes, because no secondary could take over soon.
+    /// A primary throttles writes, because all secondaries lag too far behind to take over quickly.
     Throttled,
     /// A primary prepares a ballot above the one that a member has promised, without giving up its leadership.
     Outbid,
@@ -127,7 +126,7 @@ branches! {
     SkipAgreed,
     /// A primary asks the secondaries to compute a digest in its place.
     DigestDelegated,
-    /// The primary has left a digest to the secondaries, and they have not agreed on it.
+    /// The primary has delegated a digest to the secondaries, and they have not agreed on its value.
     DelegationFailed,
 }
 

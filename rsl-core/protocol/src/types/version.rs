@@ -63,7 +63,7 @@ impl ProtocolVersion {
         self >= ProtocolVersion::V3
     }
 
-    /// Member ids travel as 64-byte strings, not as numbers (version 4 on).
+    /// Returns true if member ids are encoded as 64-byte strings instead of numbers (version 4 on).
     #[must_use]
     pub fn has_string_ids(self) -> bool {
         self >= ProtocolVersion::V4

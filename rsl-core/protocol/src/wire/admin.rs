@@ -33,7 +33,7 @@ const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 pub enum Request {
     /// Answers with a [`Description`]. It needs no permission: the learn port serves the whole state anyway.
     Describe,
-    /// Changes the members. It is answered when the change is chosen.
+    /// Changes the members. The reply is sent once the change is committed.
     Change {
         /// What changes.
         edit: Edit,
@@ -49,8 +49,8 @@ pub enum Request {
     /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that is not primary, or is the only
     /// voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
-    /// Sends the application's state on disk, if the replica has executed this decree. The request needs no permission, like the copy of a
-    /// checkpoint.
+    /// Requests a copy of the application's state on disk. The replica must have applied the given decree. Like fetching a checkpoint, this
+    /// needs no permission.
     State(Decree),
     /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like those
     /// requests, with two more fields that earlier releases ignore.
@@ -59,8 +59,8 @@ pub enum Request {
         at_least: Option<Decree>,
         /// The longest time for which the serving replica may send nothing, in milliseconds.
         pause_ms: u32,
-        /// Another member is already preparing this copy for the requester. If so, a primary refuses the request rather than pause its
-        /// execution.
+        /// True if another member is already preparing the same copy for the requester. A primary then refuses the request rather than
+        /// pause its execution.
         is_spare: bool,
     },
     /// A [`Copy`](Request::Copy) that also names the identity of the requester's set. A replica of another set refuses the request [V7-45].
@@ -80,17 +80,17 @@ pub enum Request {
     Check,
     /// Discards the state of the receiver's application, and copies the state of the named member.
     TakeState(MemberId),
-    /// Declares that the receiver's state is the correct one. The declaration expires after a few seconds. The tool repeats the request
-    /// until the other members have that state.
+    /// Declares the receiver's state to be the correct one. The declaration expires after a few seconds, so the tool repeats it until the
+    /// other members have copied that state.
     ChooseState,
     /// Tells the primary to reset the time of the set to the time that a majority of the members' clocks show.
     ResetTime,
-    /// Requests a change of the members. Any member accepts this request. The answer is [`Wanted`] once the set has recorded the change or
-    /// completed it. Otherwise the answer is [`Answer::Waits`] after a few seconds, and the tool has to repeat the request.
+    /// Requests a membership change, and may be sent to any member. The reply is [`Wanted`] once the set has recorded or completed the
+    /// change. If that takes more than a few seconds, the reply is [`Answer::Waits`], and the tool must retry.
     Wish {
         /// What changes.
         edit: Edit,
-        /// An earlier attempt has had no result, so the change may have been made already.
+        /// True if this is a retry. The earlier attempt may already have made the change.
         is_repeated: bool,
     },
     /// Answers with [`Wanted`]. It needs no permission, like [`Describe`](Request::Describe).
@@ -176,9 +176,9 @@ pub struct Findings {
     pub has_stopped: bool,
     /// The replica waits for an operator's repair to end.
     pub is_under_repair: bool,
-    /// The replica has found the first command that members have answered differently.
+    /// True if the replica has identified the first command for which the members' answers differ.
     pub knows_position: bool,
-    /// The time of the set at the replica's last executed entry is well ahead of the clocks of a majority.
+    /// True if the timestamp of the last applied entry is well ahead of the clocks of a majority.
     pub is_time_ahead: bool,
     /// The version and commit of the replica's library. Empty if it runs 1.0.0.
     pub release: String,
@@ -205,7 +205,7 @@ pub struct Description {
     pub unready: String,
     /// The replica's setting `admin`. Empty if the setting is off.
     pub admin: String,
-    /// On a primary: each member that has recently acknowledged a vote, with the decree of that vote.
+    /// The members that have recently acknowledged a vote, each with the acknowledged decree. Only a primary fills this list.
     pub followers: Vec<(MemberId, Decree)>,
 }
 

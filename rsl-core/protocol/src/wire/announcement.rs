@@ -18,13 +18,14 @@ const MAGIC: &[u8; 8] = b"RSLHELLO";
 const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
-/// The size of the field `passed`, which follows the common fields in some answers.
+/// The encoded size of `Announcement::passed`. Some replies carry that field after the common fields.
 const PASSED: u16 = 8;
 /// The placeholder that is encoded when `passed` is `None` and further fields follow.
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
-/// The size of the voting status. It is the last field, and is shorter than a `LaneAddress`, so earlier releases do not mistake it for one.
+/// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so earlier releases cannot confuse
+/// the two.
 const VOTING_STATUS: u16 = 16;
 /// This value in the generation field means that the member may not vote.
 const IN_DOUBT: u64 = u64::MAX;
@@ -71,7 +72,7 @@ pub struct Announcement {
     pub supplement: Option<Supplement>,
 }
 
-/// What a member says about its right to vote, so that the others can compare it with what they remember [V7-46].
+/// A member's report of whether it may vote. The other members check it against their own records of that member [V7-46].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VotingStatus {
     /// The member's directory is new or may have lost data, and the member knows that.
@@ -103,7 +104,7 @@ impl Announcement {
     pub const LANES: u64 = 2;
     /// The feature bit of replicas that accept a trunk as an additional connection (a lane) [V7-28].
     pub const TRUNKS: u64 = 4;
-    /// The feature bit of replicas that know non-voting members, take over when asked, and describe their set on the learn port.
+    /// The feature bit for three capabilities: non-voting members, leadership transfer, and describing the set on the learn port.
     pub const OPERATIONS: u64 = 8;
     /// The feature bit of replicas that send and know [receipts](super::Named::Receipt).
     pub const RECEIPTS: u64 = 16;
@@ -150,7 +151,7 @@ impl Announcement {
         message.traits().has_announcement && !message.header().member.is_empty()
     }
 
-    /// The newest vote of a primary, if `message` is the primary's status answer and says that the vote is chosen.
+    /// Returns the primary's newest vote if `message` is a status reply in which the primary reports that vote as committed.
     #[deprecated(
         note = "earlier releases may announce a `passed` from after the answer; the engine reads the answer itself"
     )]

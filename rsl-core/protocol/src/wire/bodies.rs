@@ -34,7 +34,7 @@ bodies! {
     pub struct HeartbeatResponse {
         /// The `at` of the heartbeat that this message answers.
         pub at: Instant,
-        /// The field `accepted` of the heartbeat, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
+        /// Echoes the heartbeat's `accepted` decree if the secondary has persisted that vote and needs no further vote. Otherwise it is 0.
         pub durable_decree: Decree,
         /// For this long, the secondary promises not to help elect another primary.
         pub lease: Duration,
@@ -85,11 +85,10 @@ bodies! {
         pub generation: u64,
         /// A chosen decree that the member's log holds durably. 0 while the member may not vote.
         pub held: Decree,
-        /// Pairs of a decree in the member's configuration and the hash of its history up to that decree, in ascending order. They are for
-        /// earlier releases, which do not know the field `statement`.
+        /// Hashes of the member's history up to several decrees of its configuration, ordered by decree. They are sent for earlier
+        /// releases, which cannot read `statement`.
         pub checksums: Vec<(Decree, u64)>,
-        /// The member wants to copy a checkpoint of this decree or a later one, because its files were deleted. It is 0
-        /// if the member wants none.
+        /// If not 0, the member's files were deleted, and it needs to copy a checkpoint at this decree or later.
         pub wants_checkpoint: Decree,
         /// The address at which clients reach the member's service.
         pub client_address: Option<Bytes>,
@@ -106,13 +105,13 @@ bodies! {
         pub configuration: u32,
         /// The sender may vote, and has applied nearly everything.
         pub is_ready: bool,
-        /// A caller at the sender waits for a change of the members, so the sender asks for `MemberNote` messages in return.
+        /// True if the sender requests `MemberNote` messages in return, because one of its callers is waiting for a membership change.
         pub is_asking: bool,
         /// Sent to the primary: the member list that a caller at the sender has requested.
         pub offer: Option<WishOffer>,
         /// Sent by the primary: what the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
-        /// The member whose `offer` is held up by `obstacle`. `None` if `obstacle` holds up a change that is already recorded.
+        /// Identifies the member whose `offer` is blocked by `obstacle`. `None` if the blocked change is already recorded.
         pub obstacle_of: Option<MemberId>,
         /// Which `MemberNote` messages the sender has received. Release 1.1.0 does not send this field.
         pub echo: Option<Echo>,
@@ -129,8 +128,9 @@ bodies! {
         pub has_state: bool,
         /// The members from which the sender receives `MemberNote` messages, each with the last `round` received.
         pub heard: Vec<(MemberId, u64)>,
-        /// Sent by the primary: pairs of a member and the `round` of a `MemberNote` from that member. The primary confirms that, since that
-        /// message, a majority has followed it in this configuration, and no change has been under way.
+        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. A confirmation means that, since that
+        /// message, a majority has followed the primary in this configuration and no change has been in progress. Only the primary fills
+        /// this list.
         pub confirmed: Vec<(MemberId, u64)>,
     }
 
@@ -138,9 +138,9 @@ bodies! {
     pub struct WishOffer {
         /// The wanted members, with the application's configuration cookie.
         pub members: MemberSet,
-        /// The primary records the requested members even if no majority of the new voters is working.
+        /// If true, the primary records the request even if no majority of the new voters is available.
         pub is_patient: bool,
-        /// The change is made even if the new voters have no working majority.
+        /// If true, the change is carried out even if no majority of the new voters is available.
         pub is_forced: bool,
         /// Each new member, with the feature bits that it has announced.
         pub newcomers: Vec<(MemberId, u64)>,
@@ -163,19 +163,19 @@ bodies! {
         pub majority_clock: u64,
         /// Pairs of a decree and the sender's running checksum of all answers up to that decree, in ascending order.
         pub answers: Vec<(Decree, u64)>,
-        /// The running checksum of the answers after each of a few commands. These commands surround the first command that the receiver
-        /// has answered differently.
+        /// Running checksums of the answers, one per command. They cover a few commands around the first difference between the sender and
+        /// the receiver.
         pub command_checksums: Vec<(CommandPosition, u32)>,
-        /// The newest digests of its state, in ascending order of their decrees.
+        /// The newest digests of the sender's state, ordered by decree.
         pub digests: Vec<(Decree, u64)>,
         /// The commands that the members have agreed to skip.
         pub skips: Vec<CommandPosition>,
         /// The command at which the sender has paused, while it waits for the members to agree to skip that command.
         pub waits_to_skip: Option<CommandPosition>,
-        /// The newest decree at which the sender's own digest matched the digest in the log, or 0. `None` if the sender computes no
-        /// digests.
+        /// The last decree at which the sender's digest matched the digest in the log, or 0 if none has matched. `None` if the sender
+        /// computes no digests.
         pub reproduced: Option<Decree>,
-        /// The sender asks for a digest after this decree. At this decree, the sender took its newest checkpoint or skipped a digest.
+        /// Requests a digest after this decree, which is where the sender took its newest checkpoint or skipped a digest.
         pub wants_digest_after: Option<Decree>,
         /// Why the sender's last checkpoint has failed: in the application's `save`, or in the check of the saved checkpoint.
         pub failed_proof: Option<Bytes>,
@@ -190,9 +190,9 @@ bodies! {
     pub struct StateReport {
         /// The version of the set, as the sender's state records it.
         pub set_version: u32,
-        /// The newest service version that has applied commands to the state since the state last matched a digest in the log.
+        /// The highest service version that has applied commands since the state was last verified against a digest in the log.
         pub applied_by: u32,
-        /// The oldest service version that computes the digest as this build does.
+        /// The oldest service version whose digests are comparable with the sender's.
         pub digest_since: u32,
         /// Identifies the method by which one of the library's state helpers computes the digest. It is 0 if no helper computes it.
         pub digest_scheme: u32,
@@ -200,14 +200,14 @@ bodies! {
         pub is_sound: bool,
         /// An operator has declared the sender's state the right one.
         pub is_chosen: bool,
-        /// The sender's log says that the commands up to this decree need no check for unknown fields [V7-53].
+        /// Commands up to this decree need not be checked for unknown fields, according to the sender's log [V7-53].
         pub readable_through: Decree,
         /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,
         /// If `digest_scheme` is not 0, `ServiceReport::digests` is transmitted in this field instead, so that release 1.1.0 does not see
         /// the digests. See `ServiceReport::with_digests_moved`.
         pub digests: Vec<(Decree, u64)>,
-        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0, for the same reason as `digests`.
+        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0, so that release 1.1.0 does not see the value.
         pub reproduced: Option<Decree>,
     }
 
@@ -216,24 +216,24 @@ bodies! {
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Reminder {
-        /// The incarnation (the random number of the process) in the announcement that this reminder answers.
+        /// The random id of the receiver's process, copied from the announcement that this message replies to.
         pub incarnation: u64,
         /// The highest directory generation that the receiver has announced (see `Summary::generation`).
         pub generation: u64,
-        /// A chosen decree that the receiver's log has held while its directory had the generation above.
+        /// A committed decree that the receiver is known to have stored during `generation`.
         pub held: Decree,
-        /// Why the sender refuses the receiver. `None` if the receiver is not refused, and only needs the field `generation` because its
-        /// directory is new or may have lost data.
+        /// The reason why the sender refuses the receiver. `None` if the message only reports `generation` to a receiver whose directory is
+        /// new or may have lost data.
         pub refusal: Option<Refusal>,
-        /// The sender's configuration, and the hashes of its history at the same decrees for which the receiver has sent hashes.
+        /// The sender's configuration and history hashes. The hashes are taken at the same decrees as the receiver's hashes.
         pub statement: Option<Statement>,
-        /// The [rank](super::Reach::rank) of the ballot that the receiver has reported with the decree `held`.
+        /// The [rank](super::Reach::rank) of the ballot that the receiver reported together with `held`.
         pub ballot: Option<u64>,
-        /// Sent instead of `held` if the receiver has reported the decree since its last start. A receiver of an earlier release compares
-        /// `held` with the log that it started with, and would wrongly conclude that its directory is an old copy.
+        /// Replaces `held` if the receiver reported the decree after its last restart. Earlier releases compare `held` with their log at
+        /// startup, so they would wrongly conclude that their directory is a stale copy.
         pub held_in_this_run: Option<Decree>,
-        /// Set if the refusal is `OtherSet`. True if the sender's set identity is provisional and the sender's history continues the
-        /// receiver's history [V7-48].
+        /// True if the sender's set identity is provisional and its history extends the receiver's history. Present only if `refusal` is
+        /// `OtherSet` [V7-48].
         pub continues_history: Option<bool>,
     }
 }

@@ -48,7 +48,7 @@ pub struct Pulse {
 pub struct Follows {
     /// The `at` of the heartbeat that this message answers.
     pub at: Instant,
-    /// The field `accepted` of the heartbeat, if the secondary has that vote on disk and needs no further vote. Otherwise 0.
+    /// Echoes the heartbeat's `accepted` decree if the secondary has persisted that vote and needs no further vote. Otherwise it is 0.
     pub rests_at: Decree,
     /// For this long, the secondary promises not to help elect another primary.
     pub lease: Duration,

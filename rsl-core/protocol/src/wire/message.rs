@@ -102,8 +102,8 @@ impl Header {
         Position::new(self.decree, self.ballot)
     }
 
-    /// In a Prepare or a status: the ballot of the sender's newest vote, if that vote is linked. The result is the ballot's number, and the
-    /// index of the ballot's owner among the members sorted by id. Both are sent in the payload.
+    /// Decodes the ballot of the sender's newest vote from the payload of a Prepare or status message. Returns the ballot number, and the
+    /// owner's index among the members sorted by id. Returns `None` unless that vote is linked (pipelined).
     #[must_use]
     pub fn linked_ballot(&self) -> Option<(u32, usize)> {
         let owner = usize::try_from(self.payload & u64::from(u32::MAX)).ok()?.checked_sub(1)?;
@@ -181,8 +181,8 @@ pub struct Join {
 }
 
 impl Join {
-    /// The random number that the invited member chose when it started, if the sender knew that number before the members changed.
-    /// Otherwise 0. The number is sent in the checksum field [V7-29].
+    /// Returns the random id of the invited member's process, or 0 if the sender did not know that id before the membership change. The id
+    /// is sent in the checksum field [V7-29].
     #[must_use]
     pub const fn known_run(&self) -> u64 {
         self.header.checksum

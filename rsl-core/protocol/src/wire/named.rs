@@ -184,8 +184,8 @@ macro_rules! messages {
                         Message::StatusQuery(Header { checksum: u64::from_le_bytes(*$marker), ..header })
                     })*
                     $(Named::$parcel(header, body) => parcel::pack(&header, $number, &body),)*
-                    // Without a ballot the answer counts for no majority, even at a primary that does not know
-                    // non-voting members.
+                    // Clear the ballot, so that the reply never counts towards a majority, even if the primary does not support non-voting
+                    // members.
                     Named::VoteLearned(header) => Message::VoteAccepted(Header { ballot: Ballot::EMPTY, ..header }),
                     Named::ReadIndexQuery(header, number) => numbered::Numbered::Read(number).pack(header),
                     Named::Inquiry(header, number) => numbered::Numbered::Inquiry(number).pack(header),
@@ -218,7 +218,7 @@ messages! {
     // A signal is a status query that carries the sender's promised ballot, and a marker in its checksum field. Nobody verifies that field,
     // so a legacy replica answers a signal like any other query [WIRE-81] [V7-30].
     signals {
-        /// The owner of the ballot waits for a long message that is on its way, and asks the others to postpone elections.
+        /// The primary or candidate asks the other members to postpone elections while a long message is in transit.
         b"RSLbusy " => Busy,
         /// The primary asks the receiver to start an election (Raft's TimeoutNow).
         b"RSLtake " => TakeOver,
@@ -250,10 +250,11 @@ messages! {
         8 => Receipt(()): PARCEL,
         /// Repeats the sender's configuration and history, and says how far its log reaches.
         9 => Summary(Summary): PARCEL,
-        /// The answer to a member that the sender refuses, or whose directory is new or may have lost data.
+        /// Tells the receiver what the sender has recorded about it. Sent if the receiver is refused, or if its directory is new or may
+        /// have lost data.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
-        /// The primary gives up its leadership. For each `BatchId::run` of the receiver, the list names a forwarded batch. The primary has
-        /// proposed no later batch with the same `run`.
+        /// The primary is stepping down. The list holds one forwarded batch for each run (process lifetime) of the receiver. Later batches
+        /// from that run have not been proposed.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,
         /// The version, the clock and the checksums of the sender's application.
         12 => ServiceReport(ServiceReport): PARCEL,

@@ -150,10 +150,10 @@ impl InquiryResponse {
     }
 }
 
-/// What a member says in answer to an inquiry, if its directory may have lost votes.
+/// A member's report that it may have lost votes. It is part of the reply to an inquiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Doubt {
-    /// The random number that the member drew when it started. The loss happened before that start.
+    /// The random id of the member's process. Any data loss happened before that process started.
     pub run: u64,
     /// The member's files show that it has had log entries in this configuration, so the set is not new.
     pub has_history: bool,

@@ -21,9 +21,9 @@ pub const fn packet_limit(mebibytes: u64) -> u64 {
     mebibytes * 1_048_576 + 1024
 }
 
-/// The packet header for an encoded message [WIRE-45] [WIRE-46] [WIRE-47]. `tail` is the checksum of everything
-/// after the message's own checksum field, if it is known to be correct: then those bytes are not read again.
-/// That is the case for a vote that was verified or built here.
+/// Builds the packet header for an encoded message [WIRE-45] [WIRE-46] [WIRE-47]. `tail` is an optional precomputed checksum of the bytes
+/// after the message's checksum field, which saves reading them again. Pass it only if it is known to be correct, as for a vote that was
+/// verified or built locally.
 ///
 /// # Errors
 /// If the size needs more than 32 bits.

@@ -250,8 +250,8 @@ impl<A: Field, B: Field> Field for (A, B) {
     }
 }
 
-/// An `Option` is encoded as a flag byte, followed by the value if there is one. A message from an earlier release ends before the flag,
-/// and reads as `None`. So an `Option` belongs at the end of a body, and never in a list.
+/// An `Option` is encoded as a flag byte, followed by the value if there is one. If the message ends before the flag, as messages from
+/// earlier releases do, the field decodes as `None`. An `Option` must therefore be at the end of a body, and never in a list.
 impl<T: Field> Field for Option<T> {
     fn size(&self) -> usize {
         1 + self.as_ref().map_or(0, T::size)

@@ -24,8 +24,8 @@ bodies! {
         pub list: ListHash,
         /// The last configuration in which the member has accepted a log entry, or 0.
         pub voted_in: u32,
-        /// Another member of the configuration has had log entries, or a different member list. So the set may not be new, even if this
-        /// member's directory is empty.
+        /// True if another member is known to have had log entries or a different member list. In that case the set may not be new, even if
+        /// this member's directory is empty.
         pub has_met_history: bool,
         /// A new set was started from the member's directory, and the member has accepted no log entry since then.
         pub is_founder: bool,
@@ -43,7 +43,7 @@ bodies! {
     pub struct Supplement {
         /// How far the member's log reached when its process started [V7-46].
         pub began_with: Reach,
-        /// A bit mask of the founders that this member knows to have been started, in the order of their ids. It is used only until the
+        /// A bit mask with one bit per founder, ordered by id. A bit is set if that founder is known to have started. Used only until this
         /// member first votes [V7-54].
         pub met: u64,
     }
@@ -81,8 +81,8 @@ impl Reach {
             | members.nodes.iter().filter(|node| node.id < ballot.member).count() as u64
     }
 
-    /// Whether this log is consistent with an earlier report: that it held the committed decree `held`, and that its newest entry had the
-    /// ballot rank `ballot`. Comparing lengths is not enough, because uncommitted entries from an earlier primary can make an outdated log
+    /// Returns true if this log still contains what its member reported earlier: the committed decree `held`, and a newest entry with
+    /// ballot rank `ballot`. Comparing lengths is not enough, because uncommitted entries from an earlier primary can make a stale log
     /// arbitrarily long.
     #[must_use]
     pub fn holds(self, held: Decree, ballot: u64) -> bool {

@@ -11,8 +11,8 @@ pub struct MessageTraits {
     /// The message must come from a member of the current configuration. The receiver drops such a message from a non-member. If the sender
     /// was marked as failed, the receiver marks it as healthy again [WIRE-29] [WIRE-102].
     pub is_from_member: bool,
-    /// The message asks for a promise or a vote, or refuses one. Its ballot must be plausible, because it becomes the highest known ballot
-    /// [HARD-306].
+    /// True if the message requests or refuses a promise or a vote. The receiver checks that the ballot is plausible before recording it as
+    /// the highest known ballot [HARD-306].
     pub sets_ballot: bool,
     /// The message tells what the sender has accepted or promised, so it is sent only when all earlier log records are durable [PROTO-27].
     pub waits_for_log: bool,
@@ -27,7 +27,7 @@ const NONE: MessageTraits = MessageTraits {
     waits_for_log: false,
     has_announcement: false,
 };
-/// An answer that tells what a member has accepted or promised.
+/// The traits of a reply that reports what a member has accepted or promised.
 const VOTER_ANSWER: MessageTraits =
     MessageTraits { is_answer: true, is_from_member: true, waits_for_log: true, ..NONE };
 /// The traits of a query that is sent without waiting for the log, because it reports nothing that a crash could lose.

@@ -116,9 +116,9 @@ impl Vote {
         })
     }
 
-    /// The same value (requests or member set) under another header. The copy has no relinquish flag, and has a payload only if the vote is
-    /// linked [WIRE-88] [PROTO-10]. The version is the higher one of `header` and this vote, so that the value keeps all its fields
-    /// [HARD-27] [HARD-314]. The link remains.
+    /// Returns a vote with the same value (requests or member set) and the same link, but with a new header. The relinquish flag is
+    /// cleared, and so is the payload unless the vote is linked [WIRE-88] [PROTO-10]. The result uses the higher of the two protocol
+    /// versions, so that no field is lost [HARD-27] [HARD-314].
     ///
     /// # Errors
     /// Those of [`Vote::new`].
@@ -272,8 +272,8 @@ impl Vote {
         self.0.link == Some(Link::to(before))
     }
 
-    /// Whether this linked vote may follow `last` in a log. `last` need not be the vote that the link names. It may have the same value
-    /// under another ballot, if the replica had already committed it [V7-21].
+    /// Returns true if this linked vote may follow `last` in a log. The link need not refer to `last` itself: a replica that had already
+    /// committed the previous decree may hold the same value under another ballot [V7-21].
     pub fn may_follow(&self, last: &Vote) -> bool {
         self.is_linked_to(last) || last.ballot() <= self.ballot() || self.chosen_before() == last.decree()
     }
@@ -403,8 +403,8 @@ struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    /// Encodes a vote. `requests` appends the requests, which take `size` bytes, and returns their number. Only
-    /// the length field of the message limits the cookie [HARD-28].
+    /// Encodes a vote. The callback `requests` must append `size` bytes of requests and return the request count. The cookie's size is
+    /// limited only by the message's length field [HARD-28].
     fn build(
         self,
         header: Header,

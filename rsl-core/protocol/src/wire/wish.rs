@@ -23,8 +23,8 @@ impl MemberSet {
         self.with_wish_from(number, wanted, self)
     }
 
-    /// Like [`with_wish`](Self::with_wish), but also records which of the current members are not in `before`, the member set from before
-    /// the operator's request.
+    /// Like [`with_wish`](Self::with_wish), but also records which members the change has added so far. `before` is the member set from
+    /// before the operator's request.
     #[must_use]
     pub fn with_wish_from(&self, number: u32, wanted: &[Node], before: &MemberSet) -> Option<MemberSet> {
         let added: Vec<u8> = self.nodes.iter().map(|node| u8::from(!before.contains(node.id))).collect();
@@ -42,8 +42,8 @@ impl MemberSet {
         Some(MemberSet { nodes: self.nodes.clone(), cookie })
     }
 
-    /// The set that a tool makes from the operator's `nodes`. It keeps the application's cookie, and drops the old set's list of wanted
-    /// members.
+    /// Returns a member set with the given `nodes`, for use by tools. The application's cookie is kept, but any pending membership change
+    /// is removed from it.
     #[must_use]
     pub fn succeeded_by(&self, nodes: Vec<Node>) -> MemberSet {
         MemberSet { nodes, cookie: self.split_cookie().map_or_else(|| self.cookie.clone(), |(own, ..)| own) }
@@ -56,8 +56,8 @@ impl MemberSet {
         self.read_wish(number).map(|(wanted, _)| wanted)
     }
 
-    /// The current members, except those that the unfinished change to the [wanted members](Self::wish) has added. If release 1.1.0 wrote
-    /// the cookie, all members are returned, because that release does not record the additions.
+    /// Returns the current members, without those added by the [pending membership change](Self::wish). If release 1.1.0 wrote the cookie,
+    /// returns all members, because that release does not record additions.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, added) = self.read_wish(number)?;
@@ -81,8 +81,8 @@ impl MemberSet {
         Some((self.cookie.slice(..own), self.cookie.slice(own..rest.len()), u64::from_le_bytes(*sum)))
     }
 
-    /// A checksum that ties a list of wanted members to its configuration. Of the current members it covers only the ids, because protocol
-    /// version 3 does not carry every port.
+    /// Computes a checksum that binds the requested member list to this configuration. The current members contribute only their ids,
+    /// because protocol version 3 does not encode every port.
     fn seal(&self, number: u32, wanted: &[u8]) -> u64 {
         let ids: Vec<&[u8]> = self.nodes.iter().map(|node| node.id.as_bytes()).collect();
         checksum(&[&number.to_le_bytes(), &ids.join(&0)[..], wanted].concat())

@@ -26,7 +26,7 @@ const MAX_RETRY_PAUSE: u64 = 1_000_000;
 pub(super) struct Candidate {
     /// The Prepare with its checksum, as the candidate resends it.
     prepare: Prepare,
-    /// The append of this replica's own promise.
+    /// The number of the log append that persists this replica's own promise.
     promised: AppendSeq,
     /// The vote to propose again: the one with the highest ballot that a member has reported for this decree.
     freshest: Vote,
@@ -34,7 +34,7 @@ pub(super) struct Candidate {
     sent_at: Instant,
     /// The candidacy ends without success at this time.
     gives_up_at: Instant,
-    /// When to try a higher ballot, because this one cannot win.
+    /// When to retry with a higher ballot. Set once the current ballot can no longer win.
     retry_at: Option<Instant>,
     /// The members that have promised.
     promises: BTreeSet<MemberId>,
@@ -42,7 +42,7 @@ pub(super) struct Candidate {
     resend_at: Instant,
 }
 
-/// What the timers of a candidate have decided.
+/// The result of running a candidate's timers.
 pub(in crate::engine) enum Candidacy {
     Continues,
     NeedsHigherBallot,
@@ -50,9 +50,9 @@ pub(in crate::engine) enum Candidacy {
 }
 
 impl Leadership {
-    /// Begins to collect promises for `prepare`, which has been sent and is the last record of the log. With
-    /// `is_in_place`, the application still regards this replica as the primary, so the candidate waits no longer for a
-    /// majority than a primary would.
+    /// Starts to collect promises for `prepare`, which must already be sent and be the last log record. `is_in_place` means that the
+    /// application still regards this replica as primary. In that case, the candidacy has the same timeout as a primary that waits for a
+    /// majority.
     pub(in crate::engine) fn begin_candidacy(
         &mut self,
         cx: &Context,
@@ -89,7 +89,7 @@ impl Leadership {
             return;
         }
         let reported = promise.vote.position();
-        // If the candidate's newest vote is linked, its log already holds every chosen vote [V7-17].
+        // With pipelining, the candidate need not adopt the reported vote, because its own log already holds every committed vote [V7-17].
         let is_linked = candidate.freshest.is_linked();
         if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
             return;
@@ -104,7 +104,7 @@ impl Leadership {
         candidate.promises.insert(promise.header.member);
     }
 
-    /// The Prepare of this candidate, unless this member has promised.
+    /// Returns this candidate's Prepare if `member` has not promised yet.
     pub(in crate::engine) fn unanswered_prepare(&self, member: MemberId) -> Option<&Prepare> {
         let candidate = self.candidate.as_ref()?;
         (!candidate.promises.contains(&member)).then_some(&candidate.prepare)
@@ -162,14 +162,14 @@ impl Leadership {
         }
         if resend_due {
             let message = Named::Prepare(candidate.prepare.clone());
-            // A peer may have missed the Prepare. Normally it is resent only after no message has gone to the peer for a while, but Joins
-            // go out every second [PROTO-150]. So the Prepare is also resent after twice that wait, whatever else was sent.
+            // The Prepare is normally resent only when the link to a peer has been idle for a timeout. Join messages go out every second,
+            // so the link may never be idle [PROTO-150]. Therefore the Prepare is also resent after two timeouts, regardless of other
+            // traffic.
             let unheard = candidate.sent_at + cx.settings.receive_timeout;
             let has_promised = |member: &MemberId| candidate.promises.contains(member);
             let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
             if cx.settings.fast_failover && is_cheap {
-                // A member ignores the Prepare during its own status round, and a peer with a new connection may have
-                // missed it.
+                // Resend early. A peer may have ignored the Prepare during its own status round, or missed it while reconnecting.
                 out.resend_to_idle(cx, &message, has_promised);
             } else {
                 out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);

@@ -56,7 +56,8 @@ impl Leadership {
             return Duration::ZERO;
         }
         let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
-        // Before a new primary sends its first heartbeat, the only sign of that primary is a long promise or vote in transit.
+        // Count long messages in transit too. Until a new primary sends its first heartbeat, a long promise or vote is the only sign of
+        // that primary.
         let heard = heartbeat
             .max(acceptor.received_at())
             .max(Some(self.traffic.heard_at()).filter(|_| cx.settings.fast_failover || heartbeat.is_some()))
@@ -85,8 +86,8 @@ impl Leadership {
         }
     }
 
-    /// Sets the timer for the first election of a new configuration. `primary` led the last configuration, and goes
-    /// first if it still votes.
+    /// Sets the timer for the first election in a new configuration. The previous `primary` gets the shortest timeout if it is still a
+    /// voter.
     pub(in crate::engine) fn hasten_first_election(
         &mut self,
         cx: &Context,
@@ -100,7 +101,8 @@ impl Leadership {
         self.pause = Duration::ZERO;
     }
 
-    /// Whether the status round, which serves as the pre-vote, shows that an election would depose a primary that other members follow.
+    /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The status round serves as the
+    /// pre-vote.
     pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
         let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
         cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()

@@ -32,18 +32,18 @@ pub(in crate::engine) enum Tenure {
 pub(super) struct QuorumCheck {
     /// The time of the last check.
     checked_at: Instant,
-    /// How long a vote has waited without any answer of a majority.
+    /// How long votes have been in flight since a majority last replied.
     unanswered: Duration,
-    /// The members that have answered during the time that `unanswered` counts.
+    /// The members that have replied since `unanswered` was last reset.
     answered: BTreeSet<MemberId>,
-    /// How long the same log record has been the first one that is not durable.
+    /// How long the log has been stuck on the same pending write.
     hanging: Duration,
-    /// The first record that was not durable at the last check.
+    /// The oldest pending log write at the time of the last check.
     hangs_at: Option<AppendSeq>,
 }
 
 impl QuorumCheck {
-    /// A majority has answered, or this replica is not primary.
+    /// Restarts the wait for a majority. Called when a majority has replied, or when no reply is needed.
     fn majority_answered(&mut self) {
         self.answered.clear();
         self.unanswered = Duration::ZERO;
@@ -51,14 +51,14 @@ impl QuorumCheck {
 }
 
 impl Leadership {
-    /// Called when a vote is proposed. If no log record was pending before that vote, the next check measures its time from now.
+    /// Restarts the clock of the quorum check when a vote is proposed, unless earlier log writes are still pending.
     pub(in crate::engine) fn start_quorum_check(&mut self, cx: &Context) {
         if cx.log.all_durable() {
             self.check.checked_at = cx.now;
         }
     }
 
-    /// The next term as primary counts its waiting time from zero.
+    /// Resets the time spent waiting for a majority, so that it does not carry over into the next term.
     pub(in crate::engine) fn reset_quorum_check(&mut self) {
         self.check.majority_answered();
     }
@@ -81,7 +81,8 @@ impl Leadership {
         waits_as_primary(cx, proposer).then(|| self.check.checked_at + RESEND_INTERVAL)
     }
 
-    /// Steps down if no majority answers, or if the log hangs. Until then, queries the silent members [HARD-323].
+    /// Makes the primary step down if no majority replies or the log hangs. Before that timeout, queries the members that have not
+    /// replied [HARD-323].
     pub(in crate::engine) fn check_quorum(
         &mut self,
         cx: &Context,
@@ -131,8 +132,8 @@ impl Leadership {
     }
 }
 
-/// Whether this primary waits for a majority or for its log. A sole member does not step down: no other
-/// member can take over.
+/// Returns true if this primary is waiting for a majority or for a log write. Always false for a sole voter, which never steps down because
+/// no other member can take over.
 fn waits_as_primary(cx: &Context, proposer: &Proposer) -> bool {
     let waits = proposer.has_votes_in_flight() || !cx.log.all_durable();
     cx.role == Role::Primary && !cx.decides_alone() && waits

@@ -20,7 +20,7 @@ impl ElectionTimer {
     }
 }
 
-/// Why the election timer is set.
+/// The event that causes the election timer to be set.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) enum Reason {
     /// This replica has accepted a vote for another decree [PROTO-66].
@@ -29,28 +29,27 @@ pub(in crate::engine) enum Reason {
     HigherPromise,
     /// A heartbeat of the primary has arrived.
     Heartbeat,
-    /// A long message is on its way, and delays the votes.
+    /// A long message is in transit, and delays the votes behind it.
     LongMessage,
     /// The connection to the primary has closed.
     PrimaryClosed,
-    /// A secondary must always have a timer. Later votes would set the timer, but a higher promise may make the replica refuse them all,
-    /// and learning a re-proposal does not set it [PROTO-117].
+    /// This replica is a secondary, which must always have an election timer. It cannot rely on later votes to set the timer: it may reject
+    /// them all because of a higher promise, and a fetched re-proposal sets no timer [PROTO-117].
     Following,
-    /// A status round has ended, and the youngest vote in its answers has this age [PROTO-117].
+    /// A status round has ended. `age` is the time since any replying member last received a vote [PROTO-117].
     StatusRound { age: Duration },
     /// This replica has founded the set. All founders finish at about the same time, and the Prepare of a slower founder would depose the
     /// winner. So the founders take turns. The highest id goes first, because that founder has the highest first ballot [V7-57].
     Founded,
     /// No other member votes, so there is nobody to wait for.
     SoleVoter,
-    /// An election is due, but something prevents it at least until `until` [PROTO-62].
+    /// An election is due, but cannot start before the given time [PROTO-62].
     Prevented { until: Instant },
     /// The application declines to lead, or no ballot is left [PROTO-124].
     Declined,
-    /// This replica has given up leadership. It starts an election only if the others elect nobody [HARD-321].
+    /// This replica has stepped down. It starts an election only if the other members fail to elect a primary [HARD-321].
     Relinquished,
-    /// With fast fail-over, a configuration has begun. The `primary` of the last configuration goes first if it still
-    /// votes.
+    /// A new configuration has started, and fast fail-over is on. The previous `primary` gets the shortest timeout if it is still a voter.
     NewConfiguration { primary: MemberId },
     /// This replica is not a member [PROTO-74].
     Removed,

@@ -38,7 +38,7 @@ impl Leadership {
         self.traffic.moving.pop_first()
     }
 
-    /// A long message to or from this voting member has advanced.
+    /// Postpones the timeouts, because a long message to or from the voter `member` has made progress.
     pub(in crate::engine) fn on_long_message(
         &mut self,
         cx: &Context,
@@ -51,8 +51,8 @@ impl Leadership {
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
         self.prolong_candidacy(cx);
-        // A member that has finished its long message hears nothing while the primary or candidate waits for slower members. `Busy` keeps
-        // that member from starting an election.
+        // While the primary or candidate waits for long messages to slow members, the faster members receive nothing. Send `Busy` so that
+        // they do not start an election.
         let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
         if is_awaited && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);

@@ -1,4 +1,4 @@
-//! Takes linked votes, which name their predecessor, from the log of another member [V7-18].
+//! Handles the linked (pipelined) votes that are fetched from another member's log [V7-18].
 //!
 //! The source's log may hold votes that the source has replaced since, and votes that have not passed. So the learner
 //! collects the votes that continue its own log in `pending`. It logs them only when the last of them is newer than its
@@ -34,9 +34,10 @@ impl Learning {
         if decree == cx.passed {
             self.base = Some(vote.clone());
         }
-        // A newer vote for the last passed decree is a later primary's re-proposal.
+        // Skip votes that are already held or committed. The exception is a newer vote for the last committed decree, which is a
+        // re-proposal by a later primary.
         if is_held || (decree <= cx.passed && !(is_newer && window.repeats_passed(&vote))) {
-            // The logs have the same values up to here.
+            // Both logs have the same values up to this decree, so the buffered votes are not needed.
             self.drop_pending(..);
             return Ok(VecDeque::new());
         }
@@ -70,8 +71,8 @@ impl Learning {
         Ok(taken)
     }
 
-    /// Checks that `vote` follows the last vote of the stream. `has_reached`: the stream has delivered the decree
-    /// before `vote`.
+    /// Checks that `vote` follows the previously fetched vote. `has_reached` is true if the transfer has delivered the decree before
+    /// `vote`.
     fn check_follows(
         &mut self,
         cx: &Context,
@@ -82,7 +83,8 @@ impl Learning {
         let before = vote.decree().previous();
         let is_linked = match self.pending.back() {
             Some(last) => vote.is_linked_to(last),
-            // The decree before the first linked vote has passed, so that decree has the same value under every later ballot.
+            // Comparing values is enough here. The decree before the first linked vote is committed, so later ballots cannot change its
+            // value.
             None => self.same_value == Some(before) && vote.chosen_before() == before,
         };
         if is_linked {
@@ -95,12 +97,13 @@ impl Learning {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
         if before <= self.checkpoint {
-            // The source's checkpoint may be a copy, and the log before it may hold votes that were never chosen.
+            // The source may have copied its checkpoint from another member. Its log up to that checkpoint may then hold votes that were
+            // never committed.
             return Err(Learned::Unproved);
         }
         RareBranch::LearnedOverReproposal.reached();
-        // The pending votes are chosen. This replica's own copies of them may have higher ballots. The replica keeps its own copies, so
-        // that a crash while it logs the pending votes does not lower the ballots.
+        // The pending votes are committed, but the local log may already hold the same values under higher ballots. Keep the local votes.
+        // Otherwise a crash while logging the pending votes could lower those ballots.
         let own = |pending: &Vote| window.vote_at(cx, pending.decree()).filter(|own| own.same_value(pending));
         let after = self.pending.iter().skip(1).chain([vote]);
         let held = self.pending.iter().map_while(own).zip(after).enumerate();
@@ -110,17 +113,18 @@ impl Learning {
     }
 }
 
-/// Whether `vote` may directly follow this replica's own votes, without a pending vote in between.
+/// Returns true if `vote` continues the local log directly, so that no buffered vote is needed before it.
 fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
     let decree = vote.decree();
-    // Compare the link of `vote` with the link of this replica's vote for the same decree. The preceding vote in this log may be a
-    // re-proposal, with a different ballot than the two links name.
+    // `vote` also fits if the local vote for the same decree has the same link. This covers a preceding local vote that was re-proposed,
+    // and so has a different ballot than the link refers to.
     let has_same_link = window.vote_at(cx, decree).is_some_and(|own| own.link() == vote.link())
         && window.vote_at(cx, decree.previous()).is_some_and(|before| vote.may_follow(before));
     decree <= cx.accepted.decree().next() && (window.log_matches(cx, vote) || has_same_link)
 }
 
-/// Whether the source's vote for the previous decree has to be logged before `first`, so that a replay of the log accepts `first`.
+/// Returns true if the source's vote for the previous decree must be logged before `first`. Without that vote, recovery would reject
+/// `first`.
 fn needs_base(cx: &Context, window: &LogWindow, first: &Vote) -> bool {
     first.decree().follows(cx.passed)
         && first.chosen_before() < cx.passed

@@ -18,13 +18,13 @@ pub(in crate::engine) enum Learned {
     Continue,
     /// The transfer has reached the votes in the cache.
     Done,
-    /// The rest of the source's log cannot be used without the source's checkpoint.
+    /// This replica needs the source's checkpoint before it can use the rest of the source's log.
     Unproved,
     Failed(&'static str),
 }
 
 impl Learner {
-    /// Why the transfer has to end at this record, if it does.
+    /// Validates a fetched record. An error ends the transfer, and gives the reason.
     pub(in crate::engine) fn check_record(
         &mut self,
         cx: &Context,
@@ -35,8 +35,8 @@ impl Learner {
         if record.header().configuration != cx.configuration.number {
             return Err("a record of another configuration");
         }
-        // Only a primary proposes votes, so a vote's ballot is valid however high it is. A promised ballot may come from any faulty
-        // candidate, so it must be plausible, unless this replica knows no ballot to compare with [HARD-306].
+        // Check plausibility only for promises. A vote comes from an elected primary, but a promised ballot may come from a faulty
+        // candidate. Skip the check if this replica has no ballot to compare with [HARD-306].
         let asks = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
         if position.ballot.id > MAX_BALLOT_ID || asks && !acceptor.is_plausible(cx, position.ballot) {
             return Err("an implausible ballot");
@@ -47,8 +47,8 @@ impl Learner {
         Ok(())
     }
 
-    /// Returns false if the record builds on a vote that contradicts the accepted vote. Accepting that record would commit the wrong
-    /// value [DEC-21].
+    /// Returns false if an earlier fetched vote conflicts with the accepted vote, and `record` builds on that fetched vote. Accepting
+    /// `record` would then commit the wrong value [DEC-21].
     fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
         let Some(learning) = &mut self.learning else { return true };
         if let Record::Vote(vote) = record
@@ -67,7 +67,7 @@ impl Learner {
         }
     }
 
-    /// Adds a vote of the stream. Returns the votes to accept, or what to do instead.
+    /// Handles a fetched vote, and returns the votes to accept. An `Err` says whether the transfer continues or ends instead.
     pub(in crate::engine) fn take_vote(
         &mut self,
         cx: &Context,
@@ -92,8 +92,8 @@ impl Learner {
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
             None if position.decree == current.decree || follows_zero => true,
-            // The source's log begins after the end of this replica's log. The source's first vote has to follow this replica's newest
-            // vote, just like a vote from the primary.
+            // The source's log starts after the end of the local log. So its first vote must directly follow the newest local vote, just as
+            // a vote from the primary must.
             None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
             None => cx.settings.stores_state,
             Some(last) => {
@@ -101,8 +101,7 @@ impl Learner {
                     && (position.decree == current.decree || position.decree.follows(current.decree))
             }
         };
-        // The source has committed the decree after this replica's newest vote, under a lower ballot than that vote
-        // has.
+        // Detect whether the source has committed this replica's next decree under a ballot below this replica's accepted ballot.
         let has_passed_by = position.ballot < current.ballot && position.decree > current.decree.next();
         if has_passed_by && learning.last.is_some_and(|last| position.is_next(&last)) {
             return Err(Learned::Failed(FORGOTTEN_ELECTION));
@@ -130,7 +129,7 @@ impl Learner {
             RareBranch::SyntheticVote.reached();
             let cookie = vote.cookie().clone();
             let filler = if follows_zero {
-                // The value of decree 0 is the same under every ballot [HARD-397].
+                // Decree 0 is empty under every ballot, so it can be logged under the ballot of `vote` [HARD-397].
                 let header = Header { decree: Decree::ZERO, payload: 0, ..*vote.header() };
                 Vote::new(header, &VoteContent { cookie, ..VoteContent::default() })
             } else {
@@ -145,7 +144,7 @@ impl Learner {
         Ok(taken)
     }
 
-    /// The vote of this decree was learned. The transfer ends when it has reached the votes in the cache.
+    /// Records that `decree` has been fetched. Returns `Done` once the transfer has reached the cached votes.
     pub(in crate::engine) fn learned(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
         let first = acceptor.cache().first_decree();
         let Some(learning) = &mut self.learning else { return Learned::Continue };

@@ -7,20 +7,20 @@ use crate::types::{Instant, MemberId};
 
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
-    /// The members whose last transfer ended in silence, the most recent one last, and until when each is avoided.
+    /// The members that stopped responding during their last transfer, oldest first. Each member is avoided until the given time.
     members: Vec<(MemberId, Instant)>,
     /// When the last silent source was added.
     added_at: Option<Instant>,
-    /// The last silent source, if its transfer was abandoned for an election before the transfer timed out.
+    /// The most recently added source. Set only if an election cancelled its transfer before the timeout.
     given_up: Option<MemberId>,
-    /// The last source whose transfer was abandoned for an election, even if another transfer from it has begun since.
+    /// The source of the last transfer that an election cancelled. It stays set when a new transfer from that source starts.
     spared: Option<MemberId>,
     wait: Wait,
 }
 
-/// The wait for a better transfer source. The first answers decide a status round, and a source that went silent in a transfer may answer
-/// first. So the learner waits one round for better sources. In the next round, it accepts any source that is as good as the previous
-/// round's best.
+/// Tracks the wait for a better source to fetch from. A status round acts on the first replies, which may come from a source that timed out
+/// earlier. The learner therefore waits one round for a better source. In the next round, it accepts any source that ranks as well as the
+/// previous round's best.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wait {
     /// The best rank among the sources of the last round. A lower rank is better.
@@ -31,7 +31,7 @@ struct Wait {
 impl SilentSources {
     pub(super) fn add(&mut self, cx: &Context, member: MemberId) {
         self.ask(member);
-        // This is enough time for the other members to find the source silent too, and for an election without it.
+        // Avoid the source for long enough that the other members can time out on it too, and then elect a primary without it.
         let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
         // Extend the time for which the earlier silent sources are avoided. Otherwise this replica would alternate between two silent
         // sources.
@@ -48,15 +48,15 @@ impl SilentSources {
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.given_up = Some(member);
-        // The source may have had no time to answer. So when its transfer is abandoned for the first time, it is still preferred to the
-        // sources that timed out.
+        // The transfer may have been cancelled before the source could reply. So on the first cancellation, rank the source above those
+        // that timed out.
         if self.spared.replace(member) != Some(member) {
             self.members.rotate_right(1);
         }
     }
 
-    /// Whether the invitations of `member` are ignored. That member may be the only inviter. So it is ignored only
-    /// after a whole timeout of silence, and only until the other members have had time to invite.
+    /// Returns true if invitations from `member` are currently ignored. This requires a transfer from `member` to have timed out. It lasts
+    /// only until other members have had time to invite, because `member` may be the only inviter.
     pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
         let for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
         let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < for_others);
@@ -67,7 +67,7 @@ impl SilentSources {
         self.members.iter().any(|(silent, _)| *silent == member)
     }
 
-    /// Whether this replica avoids fetching votes from `member`, if it can.
+    /// Returns true if other sources are currently preferred to `member`.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
         self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
     }
@@ -79,7 +79,7 @@ impl SilentSources {
         self.wait_anew();
     }
 
-    /// Lets the next status round wait for better transfer sources again, because the last wait had a result.
+    /// Resets the wait after it has succeeded, so that the next status round may again wait for a better source.
     pub(super) const fn wait_anew(&mut self) {
         self.wait = Wait { last_round: None, this_round: None };
     }
@@ -88,8 +88,8 @@ impl SilentSources {
         self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
     }
 
-    /// The best transfer sources among `candidates`: those that have not gone silent, or else the one that went silent longest ago. Returns
-    /// `None` if the status round should wait for a better source. `may_come` says that more answers may arrive.
+    /// Returns the `candidates` that have not timed out in a transfer or, if all have, the one with the oldest timeout. Returns `None` if
+    /// the status round should wait for a better source. `may_come` is true if more replies may arrive.
     pub(super) fn best(&mut self, mut candidates: Vec<Answer>, may_come: bool) -> Option<Vec<Answer>> {
         let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();

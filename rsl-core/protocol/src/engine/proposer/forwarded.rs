@@ -1,4 +1,5 @@
-//! A primary takes [forwarded](crate::engine::forwarding) requests: each batch once, in the order of their numbers, and into one vote.
+//! Handles [forwarded](crate::engine::forwarding) requests on the primary. Batches are accepted in order and at most once, and a batch is
+//! never split across votes.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,12 @@ use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named};
 
-/// A batch of at least this many bytes is confirmed at once. Its vote may have to wait, and the sender would otherwise
-/// resend it.
+/// The primary confirms receipt of a batch immediately if the batch has at least this many bytes. Otherwise the sender would resend the
+/// batch while it waits in the queue.
 const LONG_BATCH: u64 = 64 << 10;
 
-/// The number of the last batch that this primary has taken from each run of a member (each restart begins a new run). No run is forgotten
-/// within a term, because the primary would then take a late copy of that run's first batch again.
+/// Deduplicates forwarded batches. Holds the last batch number for each member and run (process lifetime). Entries are kept for the whole
+/// term, because otherwise a delayed duplicate of a run's first batch would be accepted again.
 #[derive(Debug, Default)]
 pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
 
@@ -47,8 +48,7 @@ impl Proposer {
         own.map(|share| (share.id, share.first)).collect()
     }
 
-    /// For each run (process lifetime) of `member`, the last batch that this primary may have proposed. It has proposed no later batch of
-    /// that run.
+    /// Returns one batch id for each run (process lifetime) of `member`. This primary has not proposed any later batch from that run.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
         let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
             let queued = self.queue.shares().find(|share| (share.member, share.id.run) == (member, run));
@@ -64,7 +64,7 @@ impl Proposer {
             || taken.range((member, 0)..=(member, u64::MAX)).count() < cx.settings.limits.forwarding_runs
     }
 
-    /// Queues a batch if it is the next one of its sender. Returns the answer, if the sender needs one before the vote is proposed.
+    /// Queues a forwarded batch if it is the next in its sender's sequence. Returns a reply if the sender needs one immediately.
     pub(in crate::engine) fn on_forward(
         &mut self,
         cx: &Context,
@@ -86,7 +86,7 @@ impl Proposer {
         let envelope = envelope_len(cx.version, &self.cookie);
         let len: u64 = requests.iter().map(|request| 4 + request.len() as u64).sum();
         let queued = self.queue.len();
-        // The primary's own requests are limited where they are admitted, and not here.
+        // The primary's own requests are exempt from this limit, because they were already limited on submission.
         let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
         let is_refused = is_full || envelope + len > cx.vote_limit;
         self.taken.0.insert(key, Run { last: id.number, refused: refused << 1 | u64::from(is_refused) });

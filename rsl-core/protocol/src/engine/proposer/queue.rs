@@ -19,7 +19,7 @@ pub(super) struct QueuedVote {
     pub(super) requests: Vec<Bytes>,
     /// The forwarded batches among the requests.
     pub(super) shares: Vec<Share>,
-    /// The calls of the application that wait for this vote.
+    /// The application's calls that are waiting for this vote to be committed.
     pub(super) proposal: Proposal,
     /// The new member set, if this vote changes the configuration.
     pub(super) members: Option<Arc<MemberSet>>,
@@ -45,8 +45,8 @@ impl Queue {
         self.0.front().is_none_or(|next| !next.relinquish && next.members.is_none())
     }
 
-    /// Drops the forwarded requests, which are valid only in their term. Other requests stay, because a sole voter's
-    /// queue outlives a change of the members.
+    /// Drops the forwarded requests, which are valid for one term only. Local requests stay, because a sole voter keeps its queue across a
+    /// membership change.
     pub(super) fn drop_forwarded(&mut self) {
         self.0.retain_mut(|vote| {
             if mem::take(&mut vote.shares).is_empty() {

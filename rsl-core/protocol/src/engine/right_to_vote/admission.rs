@@ -34,7 +34,7 @@ pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
 pub use wait::Wait;
 
-/// A replica that may not vote tells the operator why after this time, and again after each `REPORT_INTERVAL`.
+/// How long a replica waits before it logs why it may not vote. It repeats the message every `REPORT_INTERVAL`.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// For this many election delays after its start, a sole voter waits for the answers of its non-voting members.
@@ -50,12 +50,12 @@ struct Answer {
     version: ProtocolVersion,
     /// Set if the member may have lost data. `None`: the member's log is complete.
     doubt: Option<Doubt>,
-    /// The value of `Loss::waited` when the member last answered.
+    /// The time of the member's last reply, measured on the `Loss::waited` clock.
     heard_at: Duration,
 }
 
-/// The values of `Loss::waited` and `Loss::asked` when an operator vouched. The other members may have advanced since
-/// their earlier answers, so they are asked again.
+/// Records the elapsed waiting time and the last inquiry number at the moment when an operator vouched. Members that replied before then
+/// are queried again, because their logs may have grown.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
     waited: Duration,
@@ -67,7 +67,7 @@ struct Vouched {
 struct Loss {
     /// How far the log once reached, according to the directory's own files.
     proved: Progress,
-    /// The first configuration that began after the loss, if a primary has said so.
+    /// The first configuration that started after the data loss, as reported by a primary.
     known_from: Option<u32>,
     vouched: Option<Vouched>,
     founding: Founding,
@@ -75,35 +75,37 @@ struct Loss {
     heard_of: u32,
     /// The configuration that the answers are about.
     configuration: u32,
-    /// How long this replica has listened for other replicas in `configuration`, and when that time was last updated.
+    /// How long this replica has listened for other replicas in `configuration`.
     listened: Duration,
+    /// When `listened` was last updated.
     listened_at: Option<Instant>,
-    /// How long this replica has been asking the other members. Transfers do not count: the replica asks nobody during
-    /// a transfer, so silence means nothing then.
+    /// The total time spent waiting for replies from the other members. It excludes transfers, because the replica sends no queries during
+    /// a transfer.
     waited: Duration,
     answers: BTreeMap<MemberId, Answer>,
-    /// The newest vote in the first answer of a primary, if that vote has the primary's own ballot.
+    /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own ballot.
     primary: Option<Position>,
-    /// The value of `waited` when the answer in `primary` arrived.
+    /// The time at which `primary` was set, measured on the `waited` clock.
     primary_at: Duration,
     /// The number of the last inquiry.
     asked: u64,
-    /// A member with a complete log counts only if it has answered the inquiry with this number, or a later inquiry.
+    /// Replies to inquiries below this number are stale. This applies only to replies from members with a complete log.
     valid_from: u64,
-    /// When each replica last sent a message. Non-members beyond the table's limit share the empty id, so that no
-    /// message is missed.
+    /// The time of the last message from each replica. If the table is full, further non-members are recorded under the empty id, so that
+    /// no message is missed.
     callers: BTreeMap<MemberId, Instant>,
     /// The last Prepare in this configuration. It is kept because its candidate would resend it only after seconds.
     prepare: Option<(Origin, Prepare)>,
-    /// Set once no data is missing any more. The replica may vote when this append is durable.
+    /// The append that must be durable before the replica may vote. Set once all missing data has been recovered.
     ends_at: Option<AppendSeq>,
-    /// When to tell the operator what this replica waits for. `reported` is what the operator was told last.
+    /// When to log next why this replica may not vote.
     report_at: Instant,
+    /// The reason that was logged last.
     reported: Option<Wait>,
 }
 
 impl Loss {
-    /// Returns a `Loss` if the recovered directory is empty, or is marked as having lost data. Removes such a marker from `disk.relearn`.
+    /// Returns a `Loss` if the recovered directory is empty or has a data-loss marker. Removes that marker from `disk.relearn`.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set has a checkpoint 0, which contains only the members.
@@ -143,18 +145,18 @@ impl Loss {
 /// Decides whether this replica may vote. Tracks the records that it may have lost, and the progress that it has recorded.
 #[derive(Debug)]
 pub(in crate::engine) struct Admission {
-    /// If a part of the history is missing: the newest vote that this replica is known to have accepted. The replica does not vote before
-    /// it has learned that decree again.
+    /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost. The replica must fetch that
+    /// decree again before it votes.
     relearn: Option<Position>,
-    /// The directory may have lost any promise or vote, so this replica does not vote yet.
+    /// Set while any of this replica's promises or votes may have been lost. The replica does not vote during that time.
     loss: Option<Loss>,
     newcomers: Newcomers,
     /// What was last written to the progress file.
     noted: Noted,
     /// Whether this replica last got its right to vote as a founder.
     has_founded: bool,
-    /// When the replica started, if its log seemed complete then; `None` once the replica participates. While this is set, the data
-    /// directory may still turn out to be an old copy.
+    /// The replica's start time. It is set if the log looked complete at startup, and cleared once the replica participates. Until then,
+    /// the data directory may still turn out to be a stale copy.
     unconfirmed_since: Option<Instant>,
     /// The newest vote of each non-voting member that was ahead in its last answer. Recorded only while `unconfirmed_since` is set.
     ahead: BTreeMap<MemberId, Newest>,
@@ -179,15 +181,15 @@ impl Admission {
         self.loss.is_some() || self.relearn.is_some()
     }
 
-    /// Whether a sole voter still asks its non-voting members before it leads. Only they can know that the voter's
-    /// directory is an old copy [V7-46].
+    /// Returns true if this replica is the sole voter and must query the non-voting members before it becomes primary. Only those members
+    /// can detect that its directory is a stale copy [V7-46].
     pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
         let is_recent = |since| cx.now.since(since) < NON_VOTER_DELAYS * cx.settings.election_delay;
         (cx.decides_alone() && self.unconfirmed_since.is_some_and(is_recent)) || self.trails_non_voter(cx)
     }
 
-    /// Whether a non-voting member has reported entries that this sole voter still lacks. Those entries may have been
-    /// acknowledged to clients, so this wait has no timeout.
+    /// Returns true if this replica is the sole voter and a non-voting member is ahead of it. The replica then waits without a timeout,
+    /// because the missing entries may have been acknowledged to clients.
     pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
         cx.decides_alone()
             && self.unconfirmed_since.is_some()
@@ -206,12 +208,12 @@ impl Admission {
         }
     }
 
-    /// The replica has finished its first status rounds, and participates.
+    /// Records that the replica has finished its initial status rounds and now participates.
     pub(in crate::engine) const fn on_taking_part(&mut self) {
         self.unconfirmed_since = None;
     }
 
-    /// The log position that has to be recorded as missing in the data directory.
+    /// Returns the data-loss marker to persist in the data directory, if any. The marker is encoded as a `Position`.
     pub(in crate::engine) fn mark(&self) -> Option<Position> {
         let loss = self.loss.as_ref()?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
@@ -236,10 +238,10 @@ impl Admission {
         self.unconfirmed_since = None;
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
-        // The loss happened before this replica started, so the answers to all inquiries since the start are valid.
+        // Number the inquiries from `cx.run`. The data was lost before this replica started, so all replies since the start are valid.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
-        // More was lost than the files showed. So recovering the newest vote that the files name is no longer enough, and a pending
-        // permission to vote is cancelled.
+        // The loss is larger than the local files showed, so recovering their newest vote is no longer enough. Also cancel any pending
+        // permission to vote.
         (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
@@ -264,7 +266,8 @@ impl Admission {
         }
     }
 
-    /// This replica has joined another set, so what its files recorded about the previous set no longer applies [V7-55].
+    /// Resets the tracking of lost data after this replica has joined another set, because the records of the previous set no longer
+    /// apply [V7-55].
     pub(in crate::engine) fn on_other_set(&mut self, cx: &Context) {
         if let Some(loss) = &mut self.loss {
             *loss = Loss::new(None, cx.configuration.number, loss.asked + 1, cx.now);
@@ -280,7 +283,7 @@ impl Admission {
         out.send(cx, to, message);
     }
 
-    /// What this replica says about its directory in answer to an inquiry.
+    /// Returns the report of possible data loss for the reply to an inquiry, or `None` if the log is complete.
     pub(in crate::engine) fn doubt(&self, cx: &Context) -> Option<Doubt> {
         let has_history = match &self.loss {
             Some(loss) if loss.holds_all(cx) => return None,
@@ -312,8 +315,8 @@ impl Admission {
             Some(newest.position).filter(|vote| leads && vote.ballot == promised),
         );
         let known = loss.answers.get(&header.member).copied();
-        // For a member with a complete log, keep its first answer. If each new answer raised the target, this replica might never catch up
-        // with a primary under load.
+        // Keep the first reply of a member with a complete log. If every reply raised the decree to reach, this replica might never catch
+        // up with a busy primary.
         if let Some(first) = loss.answers.get_mut(&header.member)
             && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
             && first.doubt.or(doubt).is_none()
@@ -328,8 +331,8 @@ impl Admission {
         loss.answers.insert(header.member, answer);
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
         if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
-            // The sender may have lost data too. It may have been a primary that counted an acknowledgement which this replica has
-            // forgotten. Answers from before the sender's loss may miss entries that the sender committed, so ask for those answers again.
+            // The sender may have lost data too. As primary, it may have committed entries with an acknowledgement that this replica has
+            // forgotten. Earlier replies from other members may not include those entries, so query those members again.
             loss.valid_from = loss.asked + 1;
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
@@ -375,7 +378,7 @@ impl Admission {
             loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
             (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
             loss.configuration = number;
-            // A sole founder does not reset `listened`, because it has been listening for other replicas since it started.
+            // Restart the listening time, except for a sole founder, which has been listening for other replicas since it started.
             if number > 1 || cx.configuration.members.nodes.len() > 1 {
                 loss.listened = Duration::ZERO;
             }
@@ -389,8 +392,8 @@ impl Admission {
         }
     }
 
-    /// Checks whether this replica may still lack data. The first time that nothing is missing, returns the kind of evidence. Until then,
-    /// tells the operator what the replica waits for.
+    /// Checks whether this replica has recovered all data that it may have lost. When the check first succeeds, returns the kind of
+    /// evidence. Until then, logs what the replica is waiting for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,
@@ -417,13 +420,13 @@ impl Admission {
         None
     }
 
-    /// When [`review`](Self::review) may come to another result without an input.
+    /// Returns the time at which [`review`](Self::review) must be called even if no event arrives.
     pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
         self.loss.as_ref()?.listens_at()
     }
 
-    /// A Prepare for the highest ballot in the answers, which this replica has to promise again. A candidate may still
-    /// be counting a promise that this member has forgotten.
+    /// Returns a Prepare for the highest ballot that other members have reported. This replica must promise that ballot, because a
+    /// candidate may still rely on a promise that this replica has lost.
     pub(in crate::engine) fn promise_to_restore(
         &self,
         cx: &Context,
@@ -431,7 +434,7 @@ impl Admission {
         acceptor: &Acceptor,
     ) -> Option<Prepare> {
         let answers = self.loss.iter().flat_map(|loss| &loss.answers);
-        // A ballot without a member comes from a change of configuration. Nobody owns it.
+        // Skip ballots without a member id. They come from a configuration change, and belong to no candidate.
         let (honest, absurd): (Vec<_>, Vec<_>) = answers
             .map(|(member, answer)| (*member, *answer))
             .filter(|(_, answer)| answer.promised > cx.promised && !answer.promised.member.is_empty())

@@ -12,14 +12,15 @@ use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum, put_claim, read_claim};
 
 const MAGIC: &[u8; 8] = b"RSLIDENT";
-/// The layouts of the file: 1 has only an [`Identity`], 2 a [`DirectoryRecord`], 3 also a [`Past`], and 4 further
-/// fields after that. Later layouts may add fields before the checksum.
+/// The versions of the file layout. Layout 1 holds only an [`Identity`], and layout 2 holds a [`DirectoryRecord`]. Layout 3 adds a
+/// [`Past`], and layout 4 adds further fields. Later layouts may add fields before the checksum.
 const IDENTITY: u16 = 1;
 const RECORD: u16 = 2;
 const PAST: u16 = 3;
 const AFTER_PAST: u16 = 4;
-/// The size of the file in layout 1. The next constant locates the directory id in the file.
+/// The size of the file in layout 1.
 const SIZE: usize = 215;
+/// The byte range of the directory id in the file.
 const DIRECTORY: std::ops::Range<usize> = 10..26;
 /// The largest size of the file. Earlier releases treat a longer file as damaged.
 pub(super) const MAX_SIZE: usize = 4096;
@@ -134,10 +135,10 @@ pub struct MemberRecord {
     pub member: MemberId,
     /// The highest [generation](DirectoryRecord::generation) that the member has announced for its directory.
     pub generation: u64,
-    /// A chosen decree that the member's log has held while its directory had the generation above.
+    /// A committed decree that the member is known to have stored during `generation`.
     pub held: Decree,
-    /// The random id of the member's process that reported `held`. It is no sign of data loss if that same process started with a shorter
-    /// log.
+    /// The random id of the process that reported `held`. That process may have started with a shorter log and received the decree later,
+    /// which is not data loss.
     pub incarnation: u64,
 }
 
@@ -197,14 +198,15 @@ pub struct DirectoryRecord {
     /// For each member: the ballot number of its newest log entry at the time when it reported `MemberRecord::held`. Members that have not
     /// reported a ballot are absent [V7-46].
     pub ballots: BTreeMap<MemberId, u32>,
-    /// The [hash](crate::wire::ListHash::sum) of the member list, and a bit mask of the founders in that list that are [known to have been
-    /// started](crate::wire::Supplement::met). Used only until this member first votes [V7-54].
+    /// Records which founders are [known to have started](crate::wire::Supplement::met). The first value is the
+    /// [hash](crate::wire::ListHash::sum) of the member list, and the second is a bit mask over that list. Used only until this member
+    /// first votes [V7-54].
     pub met: (u64, u64),
     /// Whether the set's identity is provisional. It is if the set has had legacy members: the legacy library may then run on this
     /// directory again, without updating this file [V7-48].
     pub is_provisional: bool,
-    /// The fingerprint of the checkpoint for which `members` and the history hashes are valid, or 0 if there is no checkpoint. Used only if
-    /// `is_provisional` is set.
+    /// The fingerprint of the checkpoint, or 0 if there is none. `members` and the history hashes are valid only together with that
+    /// checkpoint. Used only if `is_provisional` is set.
     pub checkpoint: u64,
 }
 

@@ -14,8 +14,8 @@ use crate::wire::{DecodeError, ListHash};
 pub struct Past {
     /// The last configuration in which this member has accepted a log entry, or 0.
     pub voted_in: u32,
-    /// One [hash](crate::wire::ListHash::entries) for each member of the configuration above, in ascending order. Empty if the members are
-    /// unknown.
+    /// The [hashes](crate::wire::ListHash::entries) of the members of configuration `voted_in`, in ascending order. Empty if the members
+    /// are unknown.
     pub list: Vec<u64>,
     /// If a new set was started from this directory: the decree and the ballot number of the newest log entry at that time [V7-54].
     pub founded_at: Option<(Decree, u32)>,
@@ -27,8 +27,8 @@ pub struct Past {
     /// The logs and checkpoints were found deleted, and the member has not regained its right to vote since then. Such a member may join
     /// another set [V7-55].
     pub is_cleaned: bool,
-    /// Whether pipelining resumes when a set is founded from this directory with the setting on. True if the set has used pipelining, or
-    /// was made by a tool [V7-11].
+    /// True if the set has used pipelining, or was created by a tool. A set that is founded from this directory then resumes pipelining, if
+    /// its settings allow that [V7-11].
     pub resumes_pipelining: bool,
     /// The number of the highest ballot that this library has logged in the directory. `None` if pipelining is in use, because the legacy
     /// library cannot run on such a directory [V7-48].
@@ -110,7 +110,7 @@ impl Past {
         out.put_u32_le(ballot);
         out.put_u64_le(list.len() as u64);
         list.iter().for_each(|entry| out.put_u64_le(*entry));
-        // With many members the file has no room for all hashes. The oldest ones are left out, except the very first.
+        // A long member list leaves too little room for all history hashes. In that case, keep the first hash and the newest ones.
         let room = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
         let excess = self.history.len().saturating_sub(room);
         out.put_u64_le((self.history.len() - excess) as u64);

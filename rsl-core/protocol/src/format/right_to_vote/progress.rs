@@ -13,29 +13,29 @@ pub const VOUCH_FILE: &str = "vouched";
 
 const MAGIC: &[u8] = b"RSLPROG1";
 
-/// What the log of a directory is known to have held. It is a lower bound, so an outdated or missing file is never wrong.
+/// A lower bound on how far a member's log has reached. Because it is only a lower bound, a stale or missing progress file is safe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
     /// The number of the configuration when this progress was recorded.
     pub configuration: u32,
-    /// A chosen decree that the log has held. The newest vote of a complete log is never below this decree.
+    /// A committed decree that was stored in the log. If the log now ends before this decree, it is incomplete.
     pub chosen: Decree,
     /// The decree in the name of the newest non-empty log file, if known.
     pub log: Option<Decree>,
-    /// The newest vote of a damaged log, if all damage lay before that vote. Once the log holds that vote again, it
-    /// lacks no vote.
+    /// The position of the last vote in a damaged log. Set only if all damage was before that vote. Once the replica has caught up to this
+    /// position, no vote is missing.
     pub newest: Option<Position>,
     /// The file was found damaged. It proves only that the directory has been in use.
     pub is_damaged: bool,
 }
 
 impl Progress {
-    /// The progress that stands for a damaged file. It shows only that the directory has been in use.
+    /// The value to use if the progress file is damaged. It shows only that the directory has been in use.
     pub const DAMAGED: Progress =
         Progress { configuration: 0, chosen: Decree::ZERO, log: None, newest: None, is_damaged: true };
 
-    /// A copy with `newest` cleared. It is used when the directory has lost more data than the damage in its log showed.
+    /// Returns a copy with `newest` cleared. Used when the data loss turns out to be larger than the visible damage in the log.
     #[must_use]
     pub const fn without_newest(self) -> Progress {
         Progress { newest: None, ..self }

@@ -13,7 +13,7 @@ pub struct Promise {
     /// The highest ballot that was promised or accepted. Checkpoints of versions 1 and 2 do not contain it
     /// [HARD-41] [HARD-370].
     pub promised: Ballot,
-    /// The newest accepted vote in a part of the history that is no longer readable [HARD-374].
+    /// The position of the newest accepted vote that was lost when part of the log became unreadable [HARD-374].
     pub relearn: Option<Position>,
 }
 
@@ -32,8 +32,8 @@ pub enum PromiseError {
 const MAGIC: &[u8] = b"RSLPROM1";
 
 impl Promise {
-    /// The special value of `relearn` which says that any data of the directory may be lost. With this value, every release that reads this
-    /// file refuses to vote after a restart. `configuration` is the configuration in which the loss was found, or 0.
+    /// Returns a marker for `relearn` which means that any data in the directory may be lost. Every release that reads this file refuses to
+    /// vote while the marker is set. `configuration` is the configuration in which the loss was detected, or 0.
     #[must_use]
     pub const fn all_lost(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
@@ -45,12 +45,13 @@ impl Promise {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
     }
 
-    /// The configuration number in `relearn`, if [`lost_before`](Self::lost_before) made that value.
+    /// Extracts the configuration number from a [`lost_before`](Self::lost_before) marker. Returns `None` for any other value.
     pub fn known_from(relearn: Position) -> Option<u32> {
         Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }
 
-    /// The configuration number in `relearn`, if [`all_lost`](Self::all_lost) made that value.
+    /// Extracts the configuration number from a data-loss marker such as [`all_lost`](Self::all_lost). Returns `None` for an ordinary
+    /// position.
     #[must_use]
     pub fn lost_in(relearn: Position) -> Option<u32> {
         (relearn.decree == Decree(u64::MAX)).then_some(relearn.ballot.id)

@@ -1,5 +1,5 @@
-//! Members that a change of the configuration adds. Such a member cannot have voted in a configuration that begins after its process has
-//! started, so it may vote there without asking anybody [HARD-395].
+//! Admits the members that a configuration change adds. If a member's process started before the configuration began, the member cannot
+//! have lost any vote of that configuration. It may therefore vote without querying the other members [HARD-395].
 //!
 //! Before it proposes the change, the primary gets an answer from each added member, commits a vote, and sends each added member an
 //! *introduction*. That message says that the receiver's process started before the next configuration. The committed vote proves that the
@@ -19,9 +19,9 @@ use crate::wire::{Header, InquiryResponse, Message, Named};
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     run: u64,
-    /// This replica's newest decree when the answer arrived. `term` is set if this replica was primary at that time, and had committed a
-    /// vote.
+    /// This replica's newest decree when the reply arrived.
     newest: Decree,
+    /// The term in which the reply arrived. Set only if this replica was primary and had committed a vote.
     term: Option<Term>,
 }
 
@@ -30,7 +30,7 @@ struct Heard {
 pub(super) struct Newcomers {
     /// The answers of the members that the next change adds.
     heard: BTreeMap<MemberId, Heard>,
-    /// The run number (random id of the process) of each added member that started before the present configuration began.
+    /// Maps each added member to the random id of its process. Only processes that started before the current configuration are listed.
     known: BTreeMap<MemberId, u64>,
 }
 
@@ -57,7 +57,7 @@ impl Admission {
             .filter(|(_, heard)| cx.role == Role::Primary && heard.term == Some(cx.term()))
     }
 
-    /// Whether the primary has to propose a vote, because it has proposed none since a new member answered.
+    /// Returns true if the primary has proposed no vote since a new member replied. It must then propose one.
     pub(in crate::engine) fn needs_vote(&self, cx: &Context) -> bool {
         self.heard_in_this_term(cx).any(|(_, heard)| heard.newest == cx.accepted.decree())
     }
@@ -74,16 +74,17 @@ impl Admission {
         self.heard_in_this_term(cx).map(introduction).collect()
     }
 
-    /// Records a primary's report that the process identified by `run` started before `configuration` began.
+    /// Records a primary's confirmation that this process started before `configuration`. The confirmation is ignored unless `run` is this
+    /// process's random id.
     pub(in crate::engine) fn note_introduction(&mut self, cx: &Context, run: u64, configuration: u32) {
         if let Some(loss) = self.loss.as_mut().filter(|_| run == cx.run && configuration > 0) {
             loss.known_from.get_or_insert(configuration);
         }
     }
 
-    /// Called when the vote for `decree` changes the configuration. For the invitations, keeps the run numbers (random ids of the
-    /// processes) of the added members that answered before that vote. Keeps none unless this replica first proposed the change (`is_own`),
-    /// because a re-proposed or learned change may have been chosen before the answers.
+    /// Called when the vote for `decree` changes the configuration. Saves the random process ids of the added members that replied before
+    /// that vote, for use in invitations. Saves nothing unless this replica was the original proposer (`is_own`), because a re-proposed or
+    /// fetched change may have been committed before the replies.
     pub(in crate::engine) fn introduce_newcomers(&mut self, decree: Decree, is_own: bool) {
         let heard = mem::take(&mut self.newcomers.heard).into_iter();
         let before = heard.filter(|(_, heard)| is_own && heard.newest < decree);

@@ -14,13 +14,13 @@ const INTERVAL: Duration = Duration::from_millis(250);
 pub(super) type Noted = Option<(Progress, Instant)>;
 
 impl Admission {
-    /// What the driver writes to the progress file once all appends so far are durable.
+    /// Returns the new contents of the progress file, if an update is due. The driver writes them once all pending appends are durable.
     pub(in crate::engine) fn progress_to_note(&mut self, cx: &Context) -> Option<Progress> {
         let log = cx.log.files().filter(|file| file.len > 0).last().map(|file| file.name);
         let is_recent = |(last, at): (Progress, Instant)| {
             (last.log, last.configuration) == (log, cx.configuration.number) && cx.now.since(at) < INTERVAL
         };
-        // While the log is incomplete, the progress file must keep its old contents, because they show how much is missing.
+        // Do not overwrite the progress file while the log is incomplete, because the file shows how much is missing.
         if self.is_pending() || self.noted.is_some_and(is_recent) {
             return None;
         }

@@ -19,7 +19,8 @@ use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 /// How long a replica listens for other replicas before it acts on their silence. The members of a set contact an absent member at shorter
 /// intervals.
 const LISTENING: Duration = Duration::from_millis(500);
-/// The most time that one call of `listen` counts as spent listening for other replicas. A longer gap may mean that the process was frozen.
+/// The maximum time that one call of `listen` adds to the listening time. A longer gap between calls may mean that the process was
+/// suspended.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
 
 /// Whether and how a set may be founded, given what the listed members have announced and what is recorded in the data directory [V7-54].
@@ -29,10 +30,10 @@ pub enum Founding {
     /// No member has reported a history of accepted log entries.
     #[default]
     Open,
-    /// All founders have to answer before the set is founded. No member reports log entries now, but either a member did earlier, or a
-    /// silent founder is known to have been started.
+    /// The set is founded only after all founders have replied. This applies if no member reports log entries now, but a member did earlier
+    /// or an unresponsive founder is known to have been started.
     ByAll,
-    /// No member reports a history, and the named member's directory was prepared as the starting state of a new set.
+    /// The new set starts from the prepared directory of this member. No member reports any history.
     From(MemberId),
     /// A member has accepted log entries in this configuration.
     Over,
@@ -43,11 +44,11 @@ pub enum Founding {
 /// The facts from other parts of the engine that help to decide whether this replica may vote.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Circumstances {
-    /// The log holds no vote after the state that the directory begins with.
+    /// True if the log has no entry after the directory's initial state.
     pub(in crate::engine) is_at_start: bool,
-    /// Votes have arrived, so somebody leads.
+    /// True if votes are waiting in the cache, which shows that there is a primary.
     pub(in crate::engine) has_cached_votes: bool,
-    /// A transfer runs.
+    /// True while this replica is fetching from another member.
     pub(in crate::engine) is_learning: bool,
     /// How long a live primary may be silent.
     pub(in crate::engine) silence: Duration,
@@ -69,8 +70,8 @@ impl Loss {
             >= cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval)
     }
 
-    /// Notes the answer of a member. `newest` is its newest vote, if the member is primary. Only the first answer of a
-    /// term counts, so that the decree that this replica has to reach stays fixed.
+    /// Records a reply from `member`. `newest` is the member's newest vote, and is set only if the member is primary. Only the first reply
+    /// of each term is kept, so that this replica has a fixed decree to catch up to.
     pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
         match (self.primary, newest) {
             (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
@@ -80,16 +81,15 @@ impl Loss {
         }
     }
 
-    /// Whether the primary that answered this replica has since committed two decrees after the vote in its answer. The second decree is
-    /// later than every vote and Prepare from before the data loss. The first is not enough, because an earlier primary may have proposed
-    /// it.
+    /// Returns true if the primary has committed two new decrees since it replied to this replica. The second decree is later than every
+    /// vote and Prepare from before the data loss. One decree is not enough, because an earlier primary may have proposed it.
     fn is_served(&self, cx: &Context) -> bool {
         self.primary
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
-    /// Whether a primary has answered lately, so that `is_served` will probably hold soon. That takes longer if the
-    /// primary has no majority.
+    /// Returns true if a primary has replied recently. `is_served` will then probably become true soon, unless that primary lacks a
+    /// majority.
     fn will_be_served(&self, cx: &Context) -> bool {
         self.primary.is_some() && !self.is_gone(cx, self.primary_at + 3 * cx.settings.heartbeat_interval)
     }
@@ -117,7 +117,7 @@ impl Loss {
         }
     }
 
-    /// When the engine has to update the time spent listening for other replicas. `None` once this replica has listened for long enough.
+    /// Returns when `listen` must be called next, or `None` once this replica has listened long enough for other replicas.
     pub(super) fn listens_at(&self) -> Option<Instant> {
         let left = LISTENING.checked_sub(self.listened).filter(|left| !left.is_zero())?;
         Some(self.listened_at? + left.min(LISTENING_STEP))
@@ -132,8 +132,7 @@ impl Loss {
         cx.accepted.decree() < self.proved.chosen || cx.configuration.number < self.proved.configuration
     }
 
-    /// Whether the files of this directory show that the directory has been in use in this configuration, or once held more than it holds
-    /// now.
+    /// Returns true if the local files show that this member was already active in this configuration, or that its log was once longer.
     pub(super) fn has_history(&self, cx: &Context) -> bool {
         self.is_short(cx) || self.proved.is_damaged || cx.configuration.number <= self.proved.configuration
     }
@@ -143,9 +142,9 @@ impl Loss {
         !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
-    /// Whether no member is known to have accepted a vote after this replica's initial state. The initial state is the start of a new
-    /// configuration, or a state that an operator has prepared. An idle member's log may also end at a checkpoint, but that member reports
-    /// that it has a history.
+    /// Returns true if, as far as this replica knows, no member has accepted a vote since the initial state. That state is either the start
+    /// of a new configuration or a state prepared by an operator. An idle member's log may also end at a checkpoint, but such a member
+    /// reports its history explicitly.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &Answer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
@@ -162,12 +161,12 @@ impl Loss {
         is_at_start && !may_have_served && !self.has_history(cx) && !self.answers.values().any(had_one)
     }
 
-    /// Whether the founders that have answered are enough to begin the set. They must be a majority of the voters and of all members, and
-    /// none of them may have promised a ballot whose owner is silent or may have lost data. A sole voter needs every answer: it can commit
-    /// entries alone, so any silent member may be the only witness of those entries.
+    /// Returns true if enough founders have replied to start the set. They must form a majority of the voters and a majority of all
+    /// members. If a founder has promised a ballot, that ballot's candidate must have replied with a complete log. A sole voter needs all
+    /// replies, because it commits alone and any other member may hold the only copy of an entry.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        // The owner of a promised ballot was a candidate. Unless its log is complete, it may have won the election and lost the record of
-        // that.
+        // A promise implies that there was a candidate. Unless that candidate's log is complete, it may have become primary and then lost
+        // its records.
         let is_sound =
             |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
@@ -181,8 +180,8 @@ impl Loss {
             && self.answers.values().all(|answer| is_harmless(answer.promised))
     }
 
-    /// Whether a replica that is not a founder has sent a message lately. This counts only in the first configuration,
-    /// because in later ones former members send messages too.
+    /// Returns true if a non-member has recently sent a message. Always false after the first configuration, because messages from former
+    /// members are normal then.
     fn is_called_by_stranger(&self, cx: &Context, silence: Duration) -> bool {
         let is_recent = |at: Instant| cx.now.since(at) < 2 * silence;
         let is_stranger = |member: MemberId| !cx.configuration.members.contains(member);
@@ -192,7 +191,7 @@ impl Loss {
 }
 
 impl Admission {
-    /// Why this replica does not vote.
+    /// Returns why this replica may not vote yet, or `None` if it has lost no data.
     pub(in crate::engine) fn wait(
         &self,
         cx: &Context,
@@ -205,7 +204,7 @@ impl Admission {
         }
     }
 
-    /// The evidence that nothing is missing, or what this replica waits for.
+    /// Decides whether this replica may vote again. Returns the kind of evidence if so, and otherwise the reason for waiting.
     pub(super) fn judge_loss(
         &self,
         cx: &Context,
@@ -229,7 +228,7 @@ impl Admission {
 }
 
 impl Loss {
-    /// Decides from the members' answers, without a primary's help, whether this replica's log is complete.
+    /// Decides whether this replica's log is complete, based only on the members' replies. This works without a primary.
     fn judge_answers(
         &self,
         cx: &Context,

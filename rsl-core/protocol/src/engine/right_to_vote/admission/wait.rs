@@ -10,7 +10,7 @@ use crate::types::{Decree, MemberId};
 pub enum Wait {
     /// The replica is not a member of the configuration that it has reached.
     Membership,
-    /// The replica learns from the other members, or listens for them.
+    /// The replica is catching up, or is waiting to hear from other members.
     Learning,
     /// The set seems to be new, and too few founders have answered.
     Founders {
@@ -26,12 +26,12 @@ pub enum Wait {
         /// The members that have not answered.
         silent: Vec<MemberId>,
     },
-    /// A majority may have lost data, so the sound members may lack votes that were chosen.
+    /// A majority may have lost data, so even the members with complete logs may lack committed entries.
     SoundMembers {
         /// The other members that may have lost data.
         lost: Vec<MemberId>,
     },
-    /// The replica's files show that it held a decree that no member has delivered.
+    /// The replica's files show that it has lost a decree, and no member has supplied that decree yet.
     History {
         /// The decree that the replica once held.
         decree: Decree,
@@ -41,7 +41,7 @@ pub enum Wait {
 }
 
 impl Wait {
-    /// Whether this wait is normal, because every new member goes through it when it starts.
+    /// Returns true if this wait is a normal part of every new member's startup.
     #[must_use]
     pub const fn ends_by_itself(&self) -> bool {
         matches!(self, Wait::Membership | Wait::Learning)

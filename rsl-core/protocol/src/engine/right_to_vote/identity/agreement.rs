@@ -57,7 +57,8 @@ struct Round {
     since: Instant,
     /// This replica has accepted its own proposal.
     proposed: bool,
-    /// What the members that have promised the ballot have accepted; `None` for a legacy member.
+    /// The reply of each member that has promised `ballot`. A reply holds the member's accepted proposal, and is `None` for a legacy
+    /// member.
     answers: BTreeMap<MemberId, Option<SetClaim>>,
 }
 
@@ -70,8 +71,9 @@ pub(super) struct Agreement {
     claim: SetClaim,
     /// The other members of the configuration, with their last announcements.
     members: BTreeMap<MemberId, Option<SetClaim>>,
-    /// The members that do not vote. `legacy` has the members whose last status message had no announcement.
+    /// The members that do not vote.
     non_voting: BTreeSet<MemberId>,
+    /// The members whose last status message had no `Announcement`.
     legacy: BTreeSet<MemberId>,
     /// The identity was settled before this replica started, or a majority has adopted it.
     is_widely_known: bool,
@@ -81,7 +83,7 @@ pub(super) struct Agreement {
     ask_at: Instant,
     /// The pause that follows the status query at `ask_at`.
     pause: Duration,
-    /// This replica has accepted a proposal or adopted the identity, and the proposer does not know that yet.
+    /// Set if the proposer must still be told that this replica has accepted a proposal or adopted the identity.
     has_news: bool,
 }
 
@@ -106,7 +108,7 @@ impl Agreement {
         &self.claim
     }
 
-    /// The claim (what this replica knows about the set's identity) is on stable storage, and the replica announces it from here on.
+    /// Records that `claim`, this replica's view of the set's identity, has been persisted. The replica announces it from now on.
     pub(super) fn stored(&mut self, now: Instant, claim: SetClaim) {
         assert!(
             self.claim.settled.is_none() || self.claim.settled == claim.settled,
@@ -196,7 +198,7 @@ impl Agreement {
         {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
-        // A member that has adopted the identity may never have seen its proposal.
+        // Fall back to the settled identity, because a member can adopt an identity without ever seeing the proposal.
         let settled = claim.settled.map(|set| SetProposal { ballot: Ballot::EMPTY, set, accepted: false });
         let proposal = claim.proposal.or(settled)?;
         let known = self.claim.proposal;
@@ -211,8 +213,8 @@ impl Agreement {
         known.is_none().then_some(SetClaim { proposal: Some(heard_of), ..self.claim })
     }
 
-    /// Whether `set`, which `member` reports as settled, is the identity of this set. One member's word alone is not
-    /// enough, because that member could belong to another set.
+    /// Returns true if this replica can trust the identity `set`, which `member` reports as settled. A single report is not enough by
+    /// itself, because `member` could belong to another set.
     fn believes(&self, member: MemberId, set: SetId, promised: Ballot) -> bool {
         let accepted = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
         let claims = self.members.values().flatten();
@@ -237,11 +239,11 @@ impl Agreement {
             || self.members.values().flatten().any(|claim| claim.settled.is_none())
     }
 
-    /// The next action in the agreement on the set's identity, if one is due.
+    /// Returns the next step towards agreeing on the set's identity, or `None` if no step is due.
     pub(super) fn turn(&mut self, now: Instant, view: View) -> Option<Step> {
         if !self.proposes(view) {
             self.round = None;
-            // A status query carries the news to the proposer, sooner than the proposer would ask again.
+            // Notify the proposer with a status query now, instead of waiting for its next query.
             return std::mem::take(&mut self.has_news).then_some(Step::Ask);
         }
         if self.claim.settled.is_none() {
@@ -266,7 +268,7 @@ impl Agreement {
         Some(Step::Ask)
     }
 
-    /// Decides what to store, once enough members have answered.
+    /// Returns the `SetClaim` to persist, or `None` until enough members have replied.
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
         let proposed = self.claim.proposal.filter(|_| round.proposed);

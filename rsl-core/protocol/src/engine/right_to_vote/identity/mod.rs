@@ -50,13 +50,13 @@ pub enum Step {
     Ask,
 }
 
-/// Whom a message comes from.
+/// The result of checking the identity of a message's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sender {
-    /// Nothing suggests that the sender is anybody but the member that it names.
+    /// The sender has passed the identity check.
     Member,
-    /// A sender that has failed the identity check, and asks for a status. It gets an answer, so that it learns why it is refused
-    /// [PROTO-48].
+    /// The sender has failed the identity check, but its message is a status query. The query is answered, so that the sender learns why it
+    /// is refused [PROTO-48].
     Asker,
     /// A sender that has failed the identity check. The message is dropped.
     Stranger,
@@ -76,10 +76,9 @@ pub struct SetIdentity {
     ports: BTreeMap<MemberId, u16>,
     /// The IP addresses of the other members.
     addresses: BTreeMap<MemberId, Ipv4Addr>,
-    /// Nothing ties the directory to a set: it is empty, or has lost its identity. The replica then does not adopt an identity just because
-    /// one member reports it.
+    /// True if the directory is empty or has lost its set identity. A single member's report is then not enough to adopt an identity.
     is_adrift: bool,
-    /// The listed members may not have had the time to answer yet.
+    /// True while this replica is still waiting for replies from the members in its list.
     is_asking_list: bool,
     /// A `SetClaim` that the driver has to store before any other `Step`.
     unstored: Option<SetClaim>,
@@ -155,27 +154,27 @@ impl SetIdentity {
         self.announcement.supplement = Some(supplement);
     }
 
-    /// Sets whether the directory is *adrift*, which means that it is empty or has lost its identity. The replica then waits for a
-    /// [source](Self::is_source) of the set's identity.
+    /// Sets whether the directory is empty or has lost its set identity. If so, the replica waits to get the identity from a
+    /// [trusted source](Self::is_source).
     pub const fn set_adrift(&mut self, yes: bool) {
         self.is_adrift = yes;
     }
 
-    /// Sets whether this replica is still waiting for the members in its list to answer. While it waits, it takes the set's identity from
-    /// an unlisted [source](Self::is_source) only if all listed members have answered.
+    /// Sets whether this replica is still waiting for replies from its configured members. While any of those replies is pending, it does
+    /// not adopt the set's identity from an unlisted [source](Self::is_source).
     pub const fn set_asking_list(&mut self, yes: bool) {
         self.is_asking_list = yes;
     }
 
-    /// Whether the directory is still empty or has lost its identity. If so, this replica must take no records from a member that has an
-    /// identity.
+    /// Returns true if the directory is empty or has lost its set identity, and no identity has been adopted since. This replica must then
+    /// not fetch records from a member that has an identity.
     #[must_use]
     pub const fn is_adrift(&self) -> bool {
         self.is_adrift && self.settled().is_none()
     }
 
-    /// A replica that has announced a set identity which this replica has not adopted, and that identity. `None` unless the data directory
-    /// is empty or has lost its identity.
+    /// Returns the id of a replica that has announced a set identity, together with that identity. Always `None` unless this replica's
+    /// directory is empty or has lost its own identity.
     #[must_use]
     pub fn doubts(&self) -> Option<(MemberId, SetId)> {
         self.sender_filter.with_identity().filter(|_| self.is_adrift())
@@ -188,15 +187,15 @@ impl SetIdentity {
             && self.features().all(|(_, features)| features.is_some())
     }
 
-    /// Whether this replica has to [adopt](Self::adopt) the sender's set identity, if its own directory is empty or has lost its identity.
-    /// It has to in three cases: the sender invites it to a configuration that lists it, the sender founds a new set that lists it, or a
-    /// majority of its listed members announce that identity [V7-45].
+    /// Returns true if a replica without a set identity must [adopt](Self::adopt) the sender's. The sender must list this replica as a
+    /// member. In addition, the sender must be inviting this replica or founding a new set, or a majority of the configured members must
+    /// announce the same identity [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
         let Some(sender) = self.caller(from, message.header().member) else { return false };
         let lists_me = sender.lists(self.member);
-        // A sender whose directory is new or may have lost data does not count. It may be the first member that was restored, while the
-        // others continue with the old history.
+        // Do not trust a sender whose directory is new or may have lost data. It may have just been restored, while the other members still
+        // continue the old history.
         let is_sound = sender.settled.is_some() && sender.voting_status != Some(VotingStatus::InDoubt);
         match message {
             Message::StatusResponse(_)
@@ -212,7 +211,8 @@ impl SetIdentity {
         }
     }
 
-    /// Whether a replica without a set identity has to ignore this message, because it is an invitation that may come from the wrong set.
+    /// Returns true if `message` is an invitation that may come from the wrong set, and so must be ignored. Always false once this replica
+    /// has a set identity.
     #[must_use]
     pub fn is_foreign_invitation(&self, from: &Origin, message: &Message) -> bool {
         let member = message.header().member;
@@ -223,9 +223,9 @@ impl SetIdentity {
             && !self.is_source(from, message)
     }
 
-    /// Whether this replica may adopt the set identity of `inviter`. Another set may still list this member's id and address, so an
-    /// invitation does not overrule this replica's list of members. An unlisted inviter counts only after the listed members have had time
-    /// to answer, and only if none of them lists this member in another set.
+    /// Returns true if this replica may adopt the set identity of `inviter`. The configured members take precedence, because another set
+    /// may still list this replica's id and address. An unlisted inviter is trusted only after the configured members have had time to
+    /// reply, and only if none of them claims this replica for a different set.
     fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
         let listed = || self.ports.keys().map(|member| self.sender_filter.member(*member));
         let objects = |known: &Caller| {
@@ -236,9 +236,8 @@ impl SetIdentity {
             || (has_asked && !listed().flatten().flatten().any(objects))
     }
 
-    /// Whether most of the other voters answer with the identity `set` at their configured addresses. Legacy members
-    /// are left out, because they cannot have an identity. If no other member votes, the non-voting members count
-    /// instead.
+    /// Returns true if a majority of the other voters have reported the identity `set` from their configured addresses. Legacy members are
+    /// not counted, because they have no identity. If there are no other voters, the non-voting members are counted instead.
     fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
         let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
         let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
@@ -252,8 +251,8 @@ impl SetIdentity {
         2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
     }
 
-    /// Whether a majority of all voters answers with the identity `set` at their configured addresses. Two identities
-    /// cannot both have such a majority, so two members never swap their identities [V7-48].
+    /// Returns true if a majority of all voters have reported the identity `set` from their configured addresses. At most one identity can
+    /// have such a majority, so two members never adopt each other's identity [V7-48].
     #[must_use]
     pub fn is_outvoted_by(&self, set: SetId) -> bool {
         let voters = self.ports.keys().filter(|member| self.agreement.votes(**member));
@@ -267,7 +266,7 @@ impl SetIdentity {
         2 * naming.count() > voters.count() + 1
     }
 
-    /// Whether this replica may found a set with the listed members, according to their announcements [V7-54].
+    /// Determines from the members' announcements whether and how a new set may be founded [V7-54].
     #[must_use]
     pub fn founding(&self) -> Founding {
         let stated = self.ports.keys().filter_map(|member| self.sender_filter.member(*member)?);
@@ -286,7 +285,7 @@ impl SetIdentity {
         }
     }
 
-    /// Whether a listed member has stated that it has accepted log entries, or has met a member that has.
+    /// Returns true if a configured member reports that the set has had log entries, in its own log or in another member's.
     #[must_use]
     pub fn has_met_history(&self) -> bool {
         self.ports
@@ -295,8 +294,8 @@ impl SetIdentity {
             .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
-    /// Two bit sets, with one bit per member in the order of their ids. The first holds the members that this replica has heard from since
-    /// it started. The second holds the members that peers with the same list of members have [met](Supplement::met).
+    /// Returns two bit masks of members, ordered by id. The first marks the members that this replica has heard from since it started. The
+    /// second marks the members that its peers have [met](Supplement::met), counting only peers with the same member list.
     #[must_use]
     pub fn founders_met(&self) -> (u64, u64) {
         let (mut heard, mut stated) = (0, 0);
@@ -447,7 +446,7 @@ impl SetIdentity {
         if Announcement::fits(message) {
             self.sender_filter.hear(from, member, announcement, address);
         }
-        // In another configuration the member may listen elsewhere.
+        // Check the address only if the sender is in this replica's configuration, because addresses can change between configurations.
         let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
         let address = address.filter(|_| stated.unwrap_or(number) == self.configuration);
         if member != self.member {
@@ -461,19 +460,19 @@ impl SetIdentity {
             Message::StatusResponse(response) if header.configuration == self.configuration => {
                 Kind::Answer(response.max_ballot)
             }
-            // An invitation from another set is not recorded. Otherwise two members of that set could count as a majority here, if their
-            // ids are in this replica's list of members.
+            // Ignore an invitation from another set. Otherwise two members of that set could count as a majority here, if their ids match
+            // members of this set.
             Message::Join(_) if self.is_foreign_invitation(from, message) => return Ok(()),
             Message::Join(_) => Kind::Invitation,
             _ => return Ok(()),
         };
         if member != self.member {
             let claim = announcement.map(|announcement| announcement.claim);
-            // A replica without a set does not rely on its promised ballot here, because that ballot's owner may have joined another set.
+            // Ignore the promised ballot while this replica has no set identity, because the ballot's owner may have joined another set.
             let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
             let promised = if is_alone { Ballot::EMPTY } else { view.promised };
             let heard = self.agreement.hear(&AnnouncedClaim { member, claim, kind }, promised);
-            // A replica that belongs to no set does not remember an unconfirmed identity, because a later primary would propose that
+            // Do not persist an unconfirmed identity while this replica belongs to no set, because a later primary would propose that
             // identity.
             let heard = heard.filter(|own| !is_alone || own.settled.is_some());
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
@@ -481,8 +480,8 @@ impl SetIdentity {
         Ok(())
     }
 
-    /// Whether the sender runs at the configured address of `member`. A replica of another set, or one on a copy of a
-    /// directory, may use the same member id.
+    /// Returns true if the sender runs at the configured address of `member`. The member id alone proves nothing, because a replica of
+    /// another set or a replica on a copied directory may use the same id.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
         let caller = self.caller(from, member).map(|known| (known.incarnation, known.port));
@@ -547,7 +546,7 @@ impl SetIdentity {
     /// Records that `claim` is now on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
         self.storing = false;
-        // If an identity was adopted meanwhile, it was stored after `claim`, and takes precedence.
+        // Ignore `claim` if an identity was adopted during the write. The adopted identity was persisted later, and takes precedence.
         if self.settled().is_none() {
             self.agreement.stored(now, claim);
             self.announcement.claim = claim;

@@ -110,8 +110,7 @@ pub struct Caller {
     /// The port on which the process says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// The number of its configuration, and the hash of that configuration's members. Earlier releases state neither
-    /// this field nor the next three.
+    /// The process's configuration number, and the hash of its member list. Earlier releases send neither this field nor the next three.
     pub(super) list: Option<(u32, ListHash)>,
     pub(super) voted_in: u32,
     pub(super) is_founder: bool,
@@ -149,8 +148,8 @@ impl Caller {
         self.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(member))
     }
 
-    /// Whether the process has stated other members than `own` for the same configuration. Versions 1 and 2 state no
-    /// members.
+    /// Returns true if the process has announced the same configuration number as `own`, but a different member list. Protocol versions 1
+    /// and 2 announce no member list.
     pub(super) fn contradicts(&self, own: Option<(u32, ListHash)>) -> bool {
         self.list.zip(own).is_some_and(|((number, list), (own_number, own_list))| {
             number == own_number && list != own_list && ![list, own_list].contains(&ListHash::default())
@@ -175,8 +174,8 @@ pub(super) struct SenderFilter {
     peers: BTreeSet<MemberId>,
     /// The process on each open connection; `None` if it announces nothing, like a legacy replica.
     connections: BTreeMap<ConnectionId, Option<Caller>>,
-    /// The last replica that announced a set identity on a now closed connection, and that identity. It is kept because a closed connection
-    /// does not show that the set has no identity.
+    /// The member id and set identity from the last closed connection that announced an identity. They are kept as evidence that the set
+    /// has an identity.
     former_caller: Option<(MemberId, SetId)>,
     /// The last process that sent messages as each member. It is used for connections on which no status message has arrived.
     members: BTreeMap<MemberId, Option<Caller>>,
@@ -238,8 +237,8 @@ impl SenderFilter {
         }
     }
 
-    /// Whether the member's configured address leads to the process that sent the announcement. To allow for port mapping, this is also
-    /// true if the same process has answered at that address.
+    /// Returns true if the sending process listens at the member's configured address. To support port mapping, it is enough that the same
+    /// process has replied at that address.
     fn is_there(&self, from: &Origin, known: &Caller, address: Option<SocketAddrV4>) -> bool {
         let has_ip = |ip: &Ipv4Addr| [Ipv4Addr::UNSPECIFIED, known.ip, *from.address.ip()].contains(ip);
         from.direction == Direction::Outbound
