@@ -100,7 +100,7 @@ impl Write for Writer {
 struct Lines<W> {
     output: W,
     lost: u64,
-    /// The last line was written only in part.
+    /// Whether the last line was only partly written.
     is_torn: bool,
 }
 

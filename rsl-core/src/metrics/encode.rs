@@ -1,4 +1,4 @@
-//! The metrics, one line each, and their values for every replica.
+//! Defines each metric, and encodes its values for every replica.
 
 use std::fmt::Result;
 use std::time::{Duration, UNIX_EPOCH};
@@ -140,7 +140,7 @@ impl Families<'_, '_> {
         })
     }
 
-    /// Several values, told apart by a label.
+    /// Writes a metric with several values per replica. The label named `label` distinguishes the values.
     fn labelled<V: Into<Value>>(
         &mut self,
         kind: MetricType,

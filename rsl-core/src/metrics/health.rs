@@ -19,8 +19,8 @@ pub struct Health {
     /// Why the process needs a restart, one line per replica: the replica has ended or is stuck, or its disk or its application is stuck.
     /// Empty if the process is healthy.
     pub faults: Vec<String>,
-    /// Why the set cannot count on a replica, a line each: it has acknowledged no recent vote, or its execution trails by more
-    /// than an election delay. Faults count too.
+    /// The reasons why replicas are not ready, one line per replica. A replica is not ready if it has acknowledged no recent vote, or if
+    /// its execution lags by more than an election delay. The list also includes all `faults`.
     pub not_ready: Vec<String>,
 }
 

@@ -167,7 +167,7 @@ async fn accept(listener: TcpListener, site: Site) {
             connection.writev(false);
             let answers = connection
                 .serve_connection(TokioIo::new(stream), service_fn(|request| answer(request, &site)));
-            // Broken connections and bad requests are the client's business.
+            // The result is ignored, because a broken connection or a bad request affects only that client.
             let _ = tokio::time::timeout(LONGEST, answers).await;
         });
         open.push_back(task.abort_handle());

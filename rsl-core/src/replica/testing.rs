@@ -79,8 +79,8 @@ impl Recorder {
         self.fails.store(true, Ordering::Relaxed);
     }
 
-    /// Records the event, and fails if the test has asked for a failure. That request is read first, so that a test that reacts to this
-    /// event makes only a later callback fail.
+    /// Records the event, and then fails the replica if `fails` was set. The flag is read first, so that setting it in reaction to this
+    /// event affects only a later callback.
     fn note_and_fail_if_asked(&self, event: Event) {
         let fails = self.fails.load(Ordering::Relaxed);
         self.note(event);

@@ -9,8 +9,7 @@ use super::{Replicable, Replicated, RequestId, WriteError};
 use crate::node::replicated::{Failure, Kind, Next};
 use crate::replica::{Refused, timer};
 
-/// Only the replica can tell that no leader has taken a write. After the write's timeout, the caller waits this much longer for that
-/// answer.
+/// The extra time that a write waits after its timeout. In this time, the replica can still report that no leader has accepted the write.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause between two polls of a replica that restores its state.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -79,7 +78,7 @@ impl<A: Replicable> Replicated<A> {
                     Err(error) if error.is_not_executed() => (Failure::Refused, error),
                     result => return result,
                 },
-                // The replica restarts in place.
+                // The replica is restarting in place, so pause before the next attempt.
                 Err(Refused::ShuttingDown) if !self.is_ending() => {
                     call.withdraw();
                     let poll_at = until.min(Instant::now() + RESTORE_POLL_INTERVAL);

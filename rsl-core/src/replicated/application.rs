@@ -8,9 +8,9 @@ use super::{Codec, Snapshot, StoreResult};
 /// A state that is replicated. All members apply the same commands in the same order, so that the state and the command
 /// alone decide the result: no clock, no random number, no file.
 pub trait Application: Send + Sync + 'static {
-    /// What changes the state.
+    /// The type of the commands that change the state.
     type Command: Codec;
-    /// What a write returns.
+    /// The type of the result that a write returns.
     type Answer: Codec;
 
     /// Applies a command. A panic stops every member, and recurs at each restart, until the service is fixed or an operator makes the set
@@ -70,8 +70,8 @@ pub trait Application: Send + Sync + 'static {
         let _ = version;
     }
 
-    /// The reason, if any, why a state helper such as `json_state!` can never load this type. The library calls this on the first
-    /// application object, before any command.
+    /// Returns an error message if a state helper such as `json_state!` can never load this type. The library calls this on the first
+    /// application object, before any command is applied.
     #[doc(hidden)]
     fn flaw_of_type(&self) -> Option<String> {
         None
@@ -80,8 +80,8 @@ pub trait Application: Send + Sync + 'static {
 
 /// An [`Application`] with a clock that all members agree on.
 pub trait Timed {
-    /// Tells the application the time of the commands that follow, of which there may be none. It is the latest time at which a member has
-    /// submitted a request so far, by the clocks of a majority. It never goes back, unless an operator resets it.
+    /// Advances the application's clock to `now`, before the commands of a batch are applied. The batch may be empty. `now` is the latest
+    /// submission time of any request so far, according to the clocks of a majority. It never decreases, unless an operator resets it.
     fn advance(&mut self, now: SystemTime);
 
     /// The latest time at which [`advance`](Self::advance) should next be called, for instance to end a lease. The library calls `alarm`

@@ -38,7 +38,7 @@ impl<A: Replicable> Replicated<A> {
         else {
             unreachable!("only commands have an answer")
         };
-        // `_caller` is dropped with this future, which stops the watching thread.
+        // Dropping this future drops `_caller` and closes the channel. That stops the thread that runs `watch_checkpoint`.
         let (_caller, waits) = mpsc::channel();
         let (replica, (fails, mut failure)) = (self.0.replica.clone(), oneshot::channel());
         let watch = move || watch_checkpoint(&replica, decree, &waits).map(|why| fails.send(why));
@@ -92,8 +92,8 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Keeps asking the leader to copy a checkpoint of `decree` while the caller waits. The engine forgets the request whenever a copy ends,
-/// even if the copy failed or brought an older checkpoint. Returns the reason if the application cannot save a checkpoint.
+/// Requests a checkpoint of `decree` repeatedly, until this leader has one or the caller stops waiting. Retries are needed because the
+/// engine forgets the request after each copy, even a failed or outdated copy. Returns an error message if no checkpoint can be saved.
 fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
     while waits.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;
@@ -115,9 +115,9 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()
     None
 }
 
-/// Makes the directory of a member of a new set from a backup. Every member of the new set is made from the same backup, with
-/// the same members, and then started with the same [`Settings`](super::Settings). The new set gets an identity of its own, so
-/// that it cannot be taken for the old one.
+/// Creates the directory of one member of a new set from a backup. All members must be restored from the same backup and member list, and
+/// then started with the same [`Settings`](super::Settings). The new set gets a new identity, so that it cannot be confused with the old
+/// set.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.

@@ -10,8 +10,8 @@ use super::state::Typed;
 use super::{Codec, Notes, Position};
 use crate::node::replicated as untyped;
 
-/// Commands that are applied together, at the same time and in the same batches at every member. A batch that only advances the time has no
-/// commands.
+/// A group of commands that are applied together. Every member sees the same batches with the same timestamps. A batch that only advances
+/// the time has no commands.
 pub struct Batch<'a, Command, Answer> {
     pub(super) untyped: untyped::Batch<'a, Typed<Answer>>,
     pub(super) command: PhantomData<Command>,
@@ -30,8 +30,8 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
         self.untyped.version()
     }
 
-    /// The time that all members agree on. It is the latest time at which a member has submitted a request so far, by the clocks of a
-    /// majority. It never goes back, unless an operator resets it.
+    /// Returns the batch's timestamp, which is the same at all members. It is the latest submission time of any request so far, according
+    /// to the clocks of a majority. It never decreases, unless an operator resets it.
     #[must_use]
     pub fn time(&self) -> SystemTime {
         self.untyped.time().system()
@@ -61,7 +61,7 @@ impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
     }
 }
 
-/// What all members know about a command while they apply it.
+/// The context of the command that is being applied. It is the same at all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Applying {

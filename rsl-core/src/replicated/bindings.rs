@@ -119,7 +119,8 @@ pub fn is_cut_off<A: Replicable>(member: &Replicated<A>) -> bool {
     member.0.machine.freshness.is_cut_off()
 }
 
-/// Whether a [subscription](Replicated::subscribe) can continue at this position, provided that the position is not too old.
+/// Returns whether the set has applied all decrees before `position`. If so, a [subscription](Replicated::subscribe) can resume there,
+/// unless the position is too old.
 ///
 /// # Errors
 /// Like [`Replicated::read`].
@@ -130,7 +131,7 @@ pub async fn has_reached<A: Replicable>(
     member.has_reached(position).await
 }
 
-/// Like [`Replicated::watch`], for a caller that borrows the value only for a moment.
+/// Like [`Replicated::watch`], but a `borrow()` of this receiver blocks the member. The caller must release it promptly.
 #[must_use]
 pub fn progress<A: Replicable>(member: &Replicated<A>) -> watch::Receiver<Progress> {
     member.progress()

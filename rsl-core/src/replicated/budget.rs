@@ -1,7 +1,8 @@
 //! Keeps the total size of a member's pending writes within its `queue_limit`.
 //!
-//! The replica counts a request only while it is queued. A call holds its command for longer: while it waits for a version, the clocks or
-//! a restart, and until its caller takes the answer. So each call is counted from its beginning to its end, before anything is copied.
+//! The replica counts a request only while it is queued. A write holds memory for longer, because it may wait for the set's version, the
+//! set's time or a restart, and then for its caller to take the answer. So each write reserves its bytes before it copies anything, and
+//! releases them when it returns.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,8 +55,8 @@ impl Budget {
         Budget { taken: AtomicU64::new(0), limit, longest_command }
     }
 
-    /// The most bytes that one call may reserve. If no other call is pending, a call may exceed the limit, up to the size of the longest
-    /// allowed command.
+    /// Returns the maximum number of bytes that one call may reserve. This can exceed `limit`, because the longest allowed command must fit
+    /// when no other call is pending.
     #[must_use]
     pub fn largest_call(&self) -> u64 {
         self.limit.max(RequestQueue::size_of(self.longest_command))

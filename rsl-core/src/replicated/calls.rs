@@ -38,9 +38,9 @@ pub(super) struct Calls<T>(Mutex<Table<T>>);
 #[derive(Debug)]
 struct Table<T> {
     calls: Slab<Call<T>>,
-    /// One timer for the deadlines of all calls, which keeps each call cheap. No call times out before this timer is due.
+    /// A single timer for the earliest deadline of all calls. This is cheaper than one timer per call.
     timer: Option<Timer>,
-    /// Whether other calls were waiting when the last call with a time limit began.
+    /// Whether other calls were pending at the most recent `begin_until`.
     has_had_company: bool,
 }
 
@@ -159,7 +159,7 @@ impl<T> Answer<'_, T> {
         self.number
     }
 
-    /// Whether no other call was waiting, both when this call began and when the previous call began.
+    /// Returns true if calls are arriving one at a time: neither this call nor the previous call found another call pending.
     pub(super) const fn is_alone(&self) -> bool {
         self.is_alone
     }

@@ -20,7 +20,8 @@ use crate::wire::admin::Edit;
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a new member to answer, or for an election to end.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a member that catches up may be silent. It answers nobody while it loads its state.
+/// How long a membership change waits for an unresponsive member that is catching up. The timeout is long, because a member does not reply
+/// while it loads its state.
 const LOADING: Duration = Duration::from_secs(600);
 /// The pause between two steps of a transfer of the leadership.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -107,7 +108,8 @@ impl<A: Replicable> Replicated<A> {
         self.wish_with(edit, given, LOADING).await
     }
 
-    /// Like `wish`, but gives up when a member that has to catch up has not answered for `silence`. The set keeps the requested change.
+    /// Requests a membership change, and waits for it. The wait fails if a member that is catching up is unresponsive for the duration
+    /// `silence`. The set still continues the change in that case.
     pub(super) async fn wish_with(
         &self,
         edit: Edit,
@@ -180,8 +182,8 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Returns a callback that watches a requested change of the members. The callback sends the state when the change ends, or when the set
-/// has had no primary for too long. Once in each `period`, it also reports the members that are catching up.
+/// Returns a callback that forwards the state of a membership change to `sender`. The state is sent when the change ends, when the set has
+/// had no primary for too long, and once per `period` while members are catching up.
 fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&WishState) -> bool + Send {
     let mut last = None::<(WishState, Instant)>;
     move |state| {
@@ -205,7 +207,7 @@ fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&Wis
     }
 }
 
-/// The same members, with the client addresses of `given` in place of the stored ones.
+/// Returns a copy of `members` in which the client addresses from `given` replace the stored addresses.
 fn with_clients(members: &MemberSet, given: &[Member]) -> MemberSet {
     let stated = |id| given.iter().find(|member| member.id() == id && !member.client_address().is_empty());
     let own = |known: Member| stated(known.id()).cloned().unwrap_or(known);

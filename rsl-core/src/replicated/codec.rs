@@ -21,7 +21,8 @@ pub trait Codec: Sized + Send + 'static {
     /// this member would continue with a different state.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 
-    /// Checks that `bytes` decode to this new command again. Returns the suffix (the seal) to append to them in the log.
+    /// Checks that `bytes`, the encoding of this command, can be decoded back. Returns the suffix (the seal) to append to `bytes` in the
+    /// log.
     #[doc(hidden)]
     fn seal(&self, bytes: &[u8], _wants_seal: bool) -> io::Result<&'static [u8]> {
         Self::decode(bytes).map(|_| &[][..])
@@ -104,9 +105,9 @@ impl<T: Codec> Codec for Option<T> {
 /// Implements [`Codec`](crate::replicated::Codec) with JSON for types that implement `Serialize` and `Deserialize`. The calling
 /// crate needs `serde_json`.
 ///
-/// A write is refused if its command would come back as another value, as an infinite number does. If the service declares no
-/// [versions](crate::replicated::Application::service_version), a member stops at a new command with a field that its type would ignore,
-/// unless the field is `null`.
+/// A write is refused if its command would decode to a different value, as an infinite number does. If the service declares no
+/// [versions](crate::replicated::Application::service_version), a member stops rather than ignore an unknown field of a new command, unless
+/// that field is `null`.
 #[macro_export]
 macro_rules! json_codec {
     ($($type:ty),+ $(,)?) => {$(
@@ -170,7 +171,7 @@ macro_rules! json_state {
     };
 }
 
-/// What `json_state!` needs of the calling crate's `serde_json`.
+/// Wraps the `serde_json` functions of the calling crate for use by `json_state!`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! json_calls {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::replica::{PeerHealth, Replica, Stats, Status};
 use crate::types::SetId;
 
-/// Status, counters and settings of the replica. This handle accepts no requests, because the requests of a
-/// [`Replicated`](super::Replicated) have a form that every member must be able to read.
+/// A handle for the status, counters and settings of the replica. It cannot submit raw requests, because the members of a
+/// [`Replicated`](super::Replicated) could not decode them.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaControl<'a>(pub(super) &'a Replica);
 

@@ -12,8 +12,8 @@ pub enum WriteError {
     /// This member does not lead the set. Nothing was executed. Write to the leader, or try again when there is one.
     #[error("not the leader{}", named(.0))]
     NotLeader(Option<Leader>),
-    /// No leader has taken the command in time, or this member is still copying its state, or knows the clocks of too few members. Nothing
-    /// was executed.
+    /// The command was not executed. No leader accepted it in time, or this member is still copying its state, or this member has clock
+    /// readings from too few members.
     #[error("no leader has taken the command")]
     NotTaken,
     /// Too many requests wait. Nothing was executed.
@@ -41,12 +41,12 @@ pub enum WriteError {
     /// A later request of the same client was executed. The set no longer has the answer to this request.
     #[error("a later request of this client was executed")]
     Outdated,
-    /// This request was executed before, and its answer cannot be repeated: later answers have evicted it, it could not be encoded, or its
-    /// encoding is from another version. A request that was skipped on an operator's order gets this error too.
+    /// The request was already executed, but its answer is no longer available. The answer was evicted by later answers, could not be
+    /// encoded, or was encoded by another version. A request that an operator has skipped also gets this error.
     #[error("the request was executed before, and its answer cannot be repeated")]
     AnswerLost,
-    /// The outcome is unknown, and stays so: the set has forgotten this client, and may have executed the request before. This call
-    /// has executed nothing, and a repeat gets the same error.
+    /// The set no longer has a record of this client, so it cannot tell whether an earlier attempt was executed. This call has executed
+    /// nothing, and a retry gets the same error.
     #[error(
         "the outcome is unknown: the set has forgotten which requests of this client up to number {up_to} it has executed"
     )]
@@ -55,7 +55,8 @@ pub enum WriteError {
         /// The client's next request needs a higher number than this.
         up_to: u64,
     },
-    /// The number or the key was used for another command, for instance because a counter has begun again. Nothing was executed.
+    /// The request number or idempotency key was already used for a different command, for instance because the client's counter was reset.
+    /// Nothing was executed.
     #[error("the number or the key of the request was used for another command")]
     OtherCommand,
     /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
@@ -157,7 +158,7 @@ pub enum ReadError {
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
-    /// This member has no state, or has not been current within the given age.
+    /// This member has no state, or its state may be older than the given maximum age.
     #[error("this member has no state, or is not known to have been current within that age")]
     Stale,
 }
@@ -166,7 +167,7 @@ pub enum ReadError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// The request failed like a write.
+    /// The request failed with one of the errors that a write can have.
     #[error(transparent)]
     Write(#[from] WriteError),
     /// The member does not exist, exists already or does not answer, or the change would stop the set.

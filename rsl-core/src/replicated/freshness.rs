@@ -1,4 +1,4 @@
-//! When this member was last known to be current.
+//! Tracks when this member was last known to be up to date.
 //!
 //! Only a consistent read shows that a member is current: a heartbeat may come from a deposed leader, or have waited in the socket of a
 //! frozen process. So a member makes such a read at intervals, and local reads and streams use the result.
@@ -17,8 +17,8 @@ use crate::replica::timer::Timer;
 /// The usual and the shortest interval between two periodic consistent reads.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
-/// How many background reads are made within the maximum age that callers accept. There are several, so that one slow read does not make a
-/// caller's read fail.
+/// The number of background reads per `max_age` period of `read_recent`. With several reads per period, one slow read does not make the
+/// state count as stale.
 const READS_PER_AGE: u32 = 4;
 /// After a caller has asked for a small maximum age, the interval between reads stays short for this long.
 const WANTED_FOR: Duration = Duration::from_secs(60);
@@ -31,17 +31,17 @@ pub(super) struct Freshness {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The state's load count (`Progress::run`), and a time. Until it is loaded again, the state contains every write that was acknowledged
-    /// before that time.
+    /// The load count (`Progress::run`) and the start time of the latest successful consistent read. While the load count is unchanged, the
+    /// state contains every write that was acknowledged before that time.
     current: Option<(u64, Instant)>,
     /// The smallest maximum age that a caller has asked for recently, and the time of that call.
     wanted: Option<(Duration, Instant)>,
-    /// `None` before the start and after the end.
+    /// The context for the periodic reads. It is `None` before the replica has started and after it has stopped.
     reader: Option<Arc<Reader>>,
     timer: Option<Timer>,
 }
 
-/// What the periodic reads need.
+/// The handles and settings that the periodic consistent reads use.
 #[derive(Debug)]
 struct Reader {
     replica: Replica,
@@ -70,7 +70,7 @@ impl Freshness {
         (known.reader, known.timer) = (None, None);
     }
 
-    /// Records the success of a consistent read that began at `begun`. `run` is the value of `Progress::run` for that read.
+    /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is the state's load count (`Progress::run`).
     pub(super) fn confirm(&self, run: u64, begun: Instant) {
         let known = &mut *self.known.lock();
         known.current = known.current.max(Some((run, begun)));
@@ -79,7 +79,8 @@ impl Freshness {
         }
     }
 
-    /// If the state was up to date at most `age` ago, returns the state's load count (`Progress::run`) at that time.
+    /// Returns `None` unless the state was confirmed as up to date within the last `age`. Otherwise returns the state's load count
+    /// (`Progress::run`) at that confirmation.
     pub(super) fn run_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
         let (mut known, now) = (self.known.lock(), Instant::now());
         let run = known.current.filter(|(_, at)| now.duration_since(*at) <= age).map(|(run, _)| run);
@@ -93,8 +94,8 @@ impl Freshness {
         run
     }
 
-    /// Whether this member has failed to confirm that it is up to date for about one read timeout. While that lasts, the watchers of its
-    /// progress are woken at intervals.
+    /// Returns true if no consistent read has succeeded for about one read timeout. While this is true, the progress watchers are woken
+    /// periodically.
     pub(super) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::SeqCst)
     }
@@ -107,7 +108,7 @@ impl Freshness {
     fn tick(self: &Arc<Self>) {
         let mut known = self.known.lock();
         known.wanted.take_if(|(_, at)| at.elapsed() > WANTED_FOR);
-        // Stop the periodic reads if the replica has ended, which may have happened before they were started.
+        // Stop the periodic reads if the replica has stopped. It may have stopped even before the first tick.
         known.reader.take_if(|reader| reader.progress.borrow().has_ended);
         let Some(reader) = known.reader.clone() else { return };
         let (interval, is_cut_off) = (known.interval(&reader), known.is_overdue(&reader));
@@ -133,8 +134,8 @@ impl Freshness {
             drop(open);
             if answer.is_ok() {
                 own.confirm(run, begun);
-                // A read confirms only that the member was up to date when the read began. If that was long ago, as after an outage, read
-                // again at once.
+                // A read confirms freshness only as of its start. After a slow read, for example during an outage, start the next read
+                // immediately.
                 if begun.elapsed() > 2 * interval {
                     own.schedule(&mut own.known.lock(), Instant::now());
                 }
@@ -152,7 +153,7 @@ impl Known {
         self.wanted_interval().min(reader.read_timeout / READS_PER_AGE).max(SHORTEST_INTERVAL)
     }
 
-    /// Whether, by the next tick, a whole read timeout will have passed since this member was last known to be current.
+    /// Returns true if the last successful consistent read will be older than the read timeout at the next tick.
     fn is_overdue(&self, reader: &Reader) -> bool {
         let last = self.current.map_or(reader.started, |(_, at)| at);
         last.elapsed() + self.interval(reader) >= reader.read_timeout

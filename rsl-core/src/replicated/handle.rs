@@ -49,7 +49,7 @@ pub struct Progress {
     pub applied: Decree,
     /// How many times the application's state was loaded. It is loaded at the start, and at each restart in place.
     pub run: u64,
-    /// The replica has ended, and with it all calls.
+    /// Whether the replica has stopped. All pending calls have then ended too.
     pub has_ended: bool,
 }
 
@@ -62,7 +62,7 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
     pub(super) budget: Budget,
-    /// The members as last seen. A replica that restarts in place knows none until it has loaded its state.
+    /// The last known member list. It is cached, because a replica that restarts in place has no list until it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
 }
 
@@ -90,8 +90,8 @@ impl<A: Replicable> Drop for Inner<A> {
     }
 }
 
-/// The members with the client addresses that they have announced. The configuration cookie of a restored set still holds the addresses of
-/// the old set.
+/// Returns the members of `set`, each with the client address that it has announced. An announced address overrides the stored address,
+/// which may be stale after a restore from a backup.
 fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
     let (mut members, shared) = (members_of(set), replica.shared());
     let addresses = shared.client_addresses.lock();
@@ -172,8 +172,8 @@ impl<A: Application> Replicated<A> {
 }
 
 impl<D: DiskApplication> Replicated<OnDisk<D>> {
-    /// Continues with the state that the application has stored, and joins the set. A state that is empty or too old is copied from another
-    /// member afterwards. The store belongs to the directory: discard either both together, or the store alone.
+    /// Resumes from the application's stored state, and joins the set. If that state is empty or too old, the member then copies the state
+    /// from another member. You may discard the store alone, but never discard the member directory and keep the store.
     ///
     /// # Errors
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
@@ -189,8 +189,8 @@ impl<A: Replicable> Replicated<A> {
         machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let runtime = Handle::try_current().ok();
-        // Use only a runtime that always runs its tasks. A single-threaded runtime runs them only inside `block_on`, but calls may come
-        // from other threads.
+        // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks only inside `block_on`, so
+        // calls from other threads could stall.
         let is_driven = |runtime: &Handle| {
             settings.has_own_runtime || runtime.runtime_flavor() == RuntimeFlavor::MultiThread
         };
@@ -331,8 +331,7 @@ impl<A: Replicable> Replicated<A> {
                     core.state_within(Duration::ZERO)
                 };
                 match core.state_within(Duration::ZERO).or_else(short_wait).or_else(last_try) {
-                    // Any time may pass before this future is polled again. Meanwhile the replica may have restarted in place, with an
-                    // older state.
+                    // The replica has restarted in place since the read was confirmed, so this state may be stale. Start the read again.
                     Some(state) if state.run() != run => break,
                     Some(state) if state.is_torn() => return Err(ReadError::Stopped),
                     Some(state) => return Ok(read(&state)),
@@ -346,11 +345,11 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    /// Reads the state of this member without asking anybody. The state has every write that was answered more than `max_age` ago. The call
-    /// blocks its thread while a batch is applied.
+    /// Reads the local state without contacting other members. The state contains every write that was acknowledged more than `max_age`
+    /// ago. The call blocks its thread while a batch is applied.
     ///
-    /// A member confirms once a second that it is current, and up to a hundred times a second while callers give smaller ages. So the first
-    /// call with an age below two seconds may fail at a healthy member.
+    /// A member confirms once a second that it is current, and up to a hundred times a second while callers pass a small `max_age`. So the
+    /// first call with a `max_age` below two seconds may fail at a healthy member.
     ///
     /// # Errors
     /// [`ReadError::Stale`] when this member has no state, or has not been current within that age. Also when the replica has ended.
@@ -379,9 +378,8 @@ impl<A: Replicable> Replicated<A> {
         read(&self.0.machine.core.state().application().0)
     }
 
-    /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the time of the
-    /// check, because the guarantee does not hold after the state is loaded again. The read's deadline, `until`, is set when the read first
-    /// has to wait.
+    /// Waits until this member has applied every write that was acknowledged before this call. Returns the state's load count
+    /// ([`Progress::run`]); the guarantee holds only while that count is unchanged. The first wait stores the read's deadline in `until`.
     async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
@@ -397,7 +395,7 @@ impl<A: Replicable> Replicated<A> {
                 Err(Refused::ShuttingDown) => {}
                 Err(_) => return Err(ReadError::TimedOut),
             }
-            // The replica restarts in place, or has ended.
+            // The replica is restarting in place or has stopped. Wait to find out which.
             let mut progress = machine.progress.subscribe();
             let next = progress.wait_for(|progress| progress.has_ended || progress.run != run);
             if before(until, next)
@@ -436,7 +434,7 @@ impl<A: Replicable> Replicated<A> {
         leader_of(&self.0.replica).filter(|leader| leader.id != self.0.replica.node().id || self.is_leader())
     }
 
-    /// Whether this member leads the set. Its state then has every write that an earlier leader has answered.
+    /// Returns whether this member is the leader. A leader's state contains every write that earlier leaders have acknowledged.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.0.replica.is_primary_as_told() && self.0.machine.core.is_recovered()
@@ -476,7 +474,7 @@ impl<A: Replicable> Replicated<A> {
         self.0.machine.watchers.add(&self.0.machine.progress)
     }
 
-    /// Like `watch`, for the library's own code, which borrows the value only for a moment.
+    /// Like `watch`, but a `borrow()` of this receiver blocks the member. The caller must release it promptly.
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.0.machine.progress.subscribe()
     }
@@ -504,7 +502,8 @@ impl<A: Replicable> Replicated<A> {
 
     /// Waits until the replica has ended, by [`shutdown`](Self::shutdown) or because it cannot continue, and returns the reason.
     pub async fn ended(&self) -> Option<StopReason> {
-        // Wait asynchronously first, so that the blocking wait below is short. A caller that gives up then leaves no thread behind.
+        // Wait asynchronously first, so that the blocking wait below is short. Otherwise dropping this future would leave a blocked thread
+        // behind.
         let _ = self.progress().wait_for(|progress| progress.has_ended).await;
         let replica = self.0.replica.clone();
         blocking(move || replica.wait()).await.ok().flatten()
@@ -526,11 +525,12 @@ impl<A: Replicable> Replicated<A> {
         self.members().iter().filter(|member| member.is_voting()).count() > 1
     }
 
-    /// Ends the replica within ten seconds. Further writes here fail with [`WriteError::Stopped`], and those that are under way get three
-    /// seconds for their answers. A leader then hands over, so that the others need no election delay, and their writes go to its successor.
+    /// Stops the replica within ten seconds. New writes at this member fail with [`WriteError::Stopped`], and writes in flight get three
+    /// seconds to complete. A leader then transfers its leadership, so that the other members can write to its successor without waiting
+    /// for an election delay.
     ///
-    /// The member does not apply the rest of its backlog, and the stream of a running `save` or `load` fails. It does wait for a command
-    /// that is being applied, the transaction of a store, and a digest.
+    /// The member does not apply the rest of its backlog, and a running `save` or `load` gets an I/O error. The member does wait for a
+    /// running `apply`, store transaction or digest to finish.
     pub async fn shutdown(&self) {
         let (replica, machine) = (self.0.replica.clone(), Arc::clone(&self.0.machine));
         let mut shutdown = Shutdown::new(replica.node().id, self.has_other_voters());

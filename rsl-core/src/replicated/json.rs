@@ -1,4 +1,4 @@
-//! What [`json_codec!`](crate::json_codec) checks [V7-53] [V7-60].
+//! The checks of [`json_codec!`](crate::json_codec), which ensure that a command survives encoding and decoding [V7-53] [V7-60].
 //!
 //! Nothing here names `serde_json`, because its implementations of comparison and sum traits would change type inference in every program
 //! that uses this library. The macros pass in the functions that they need from that crate.
@@ -19,8 +19,8 @@ const SEAL: &[u8] = b" ";
 /// Reads any JSON.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 
-/// Checks that the bytes of a new command decode to the same value. Returns the suffix (the seal) to append to them in the log.
-/// `wants_seal` is set if the service declares no versions: then only the seal stops another build from dropping a part of the command.
+/// Checks that `bytes` decode back to `command`, and returns the suffix to append to `bytes` in the log. The suffix `SEAL` forbids other
+/// builds to drop a field while decoding. It is used only if `wants_seal` is set, which means that the service declares no versions.
 ///
 /// # Errors
 /// When the bytes do not decode to the same value.
@@ -32,8 +32,8 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
         if written.hash == print(&copy, Printer::Whole)?.hash {
             return Ok(if wants_seal { SEAL } else { b"" });
         }
-        // A field that the type deliberately does not read comes back as its default. Every member would drop that field, so the command
-        // gets no seal.
+        // Compare again without the fields that were decoded as defaults, because the type may skip them on purpose. Such a command gets no
+        // `SEAL`, which would forbid the members to drop those fields.
         let blanks = RefCell::default();
         print(&copy, Printer::NotingBlanks(&blanks))?;
         let without = Printer::Without(&blanks.borrow());
@@ -72,8 +72,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     if lost.is_empty() {
         return Ok(());
     }
-    // A field that the type reads but never writes is missing too. To tell it from a dropped field, give it a value that fits no type:
-    // decoding then fails only if the field is read.
+    // A field can also look lost because the type deserializes it but never serializes it. To detect this case, give the field a value that
+    // fits no type. Decoding then fails only if the type reads the field.
     let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
     let (mut spoiled, mut name) = (Vec::new(), None);
     for (piece, text) in pieces(bytes) {
@@ -90,7 +90,8 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     Err(io::Error::other(format!("this version does not know its field {:?}", name.unwrap_or_default())))
 }
 
-/// The keys of the scalars that are in `written` but not in `kept`. A scalar is not lost if only its key or only its value has changed.
+/// Returns the keys of the (key, value) pairs that are in `written` but missing from `kept`. A pair does not count as missing if only its
+/// key or only its value has changed.
 fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
     let mut surplus: HashMap<(u64, u64), i64> = HashMap::new();
     written.iter().for_each(|scalar| *surplus.entry(*scalar).or_default() -= 1);
@@ -103,7 +104,8 @@ fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
         .collect()
 }
 
-/// Cuts compact JSON after each `":`. Each piece comes with its last quoted string, which is a key unless it contains an escape.
+/// Splits compact JSON after each colon. Yields each piece together with the quoted string before its colon, if any. That string is an
+/// object key, unless it contains an escape.
 fn pieces(bytes: &[u8]) -> impl Iterator<Item = (&[u8], Option<&str>)> {
     bytes.split_inclusive(|byte| *byte == b':').map(|piece| {
         let text = piece.strip_suffix(b"\":").and_then(|rest| rest.rsplit(|byte| *byte == b'"').next());

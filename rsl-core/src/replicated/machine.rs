@@ -30,7 +30,7 @@ const HAS_SLOT: u64 = 1 << 63;
 /// The result that the caller of a successful request gets.
 pub(super) enum Reply<T> {
     Answer(T),
-    /// The checkpoint of this decree is being taken, for the leader of this term.
+    /// A checkpoint of this decree has been requested. The `Term` is the leader's term when the request was applied.
     Checkpoint(Decree, Term),
 }
 
@@ -40,8 +40,8 @@ pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 type Answers<T> = Vec<(usize, Outcome<T>)>;
 
 pub(super) struct Machine<A: Replicable> {
-    /// The application with its replication state. The watchers of `progress` are woken when its term as leader ends, and when it has
-    /// recovered.
+    /// The application and its replication state. The watchers of `progress` are woken when this member finishes recovery as leader, and
+    /// when its term ends.
     pub(super) core: Core<Typed<A>>,
     pub(super) turnstile: Turnstile,
     pub(super) freshness: Arc<Freshness>,
@@ -51,7 +51,7 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) alarm: Option<Arc<AlarmTimer>>,
     /// The instant from which the clock of `core` counts.
     created: std::time::Instant,
-    /// Limits the leader's pending requests that have a request number. Each holds one permit until it is executed or aborted.
+    /// Limits how many numbered requests can be pending at the leader. Each holds one permit until it is executed or aborted.
     pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
@@ -64,7 +64,8 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) leader: watch::Sender<()>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
-    /// This field is dropped last, so a test set can tell when the application has closed its store.
+    /// A marker that is dropped after all other fields. A test set keeps a weak reference to it, to detect when the application has closed
+    /// its store.
     #[cfg(feature = "testing")]
     pub(super) exists: Arc<()>,
 }
@@ -151,7 +152,7 @@ impl<A: Replicable> Machine<A> {
 
     fn end_term(&self) {
         self.core.end_term();
-        // Wake the callers that wait for a checkpoint, so that they notice the end of the term.
+        // Wake the callers that wait for a checkpoint, so that they notice that this member is no longer the leader.
         self.checkpoint.send_modify(|_| ());
     }
 
@@ -254,7 +255,8 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
     }
 }
 
-/// Starts a task that ends calls. Waking many tasks from inside the runtime costs far less than from another thread.
+/// Spawns a task that delivers answers to the pending calls. Waking the callers from inside the async runtime is much cheaper than waking
+/// them from another thread.
 fn end_calls<T: Send + 'static>(
     calls: &Arc<Calls<Outcome<T>>>,
     runtime: &Handle,
@@ -314,7 +316,7 @@ impl<A: Replicable> node::Host for Machine<A> {
                 self.fail(error);
             }
         }
-        // The new load count, `run`, is published below. That makes the reads that the restart has interrupted try again.
+        // Publish the new load count, `run`. Reads that were interrupted by the restart wait for this change, and then retry.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
         // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
         let applied = applied.max(self.core.state().decree());
@@ -327,8 +329,8 @@ impl<A: Replicable> node::Host for Machine<A> {
         let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _closed = self.turnstile.close();
         match self.core.execute(vote, self, &mut waiting) {
-            // Resume the application's panic, unless the replica is starting. A starting replica runs on its caller's thread, and returns
-            // the failure instead.
+            // Propagate the application's panic, except during startup. Startup runs on the caller's thread, so the failure is returned as
+            // an error instead.
             Err(ended)
                 if ended.is_panic
                     && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>

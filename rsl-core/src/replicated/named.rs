@@ -134,7 +134,7 @@ impl Named {
         }))
     }
 
-    /// The directory, the id and the members for a restore.
+    /// Returns the data directory, the member id and the member list with which a backup is restored.
     ///
     /// # Errors
     /// When a member with these settings would fail to start, or would miss the restored files and create an empty set.

@@ -18,9 +18,9 @@ pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 /// the member reads the notes and applies only the later commands. The log is deleted up to the point that is durable in the store. The
 /// whole state is copied only for a member that needs a copy, and for a backup.
 pub trait DiskApplication: Send + Sync + 'static {
-    /// What changes the state.
+    /// The type of the commands that change the state.
     type Command: Codec;
-    /// What a write returns.
+    /// The type of the result that a write returns.
     type Answer: Codec;
 
     /// Applies a batch with [`Batch::run`], and stores the [`Notes`] that `run` returns in the same transaction. The transaction need not

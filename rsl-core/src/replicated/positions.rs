@@ -1,8 +1,8 @@
-//! The position of a subscription also identifies the set's history, because a recovered or restored set has different commands at the same
-//! positions.
+//! Encodes the set's identity into the position of a subscription. This is needed because a recovered or restored set has different
+//! commands at the same positions.
 //!
-//! Clients store a position as its two numbers, so those numbers have to encode the history too. The position before command `k` of decree
-//! `d` has the decree `d - 1`, and an index beyond any batch:
+//! Clients store only a position's decree and index, so the identity must fit into those two numbers. The position before command `k` of
+//! decree `d` is encoded as decree `d - 1`, with an index that no real batch reaches:
 //!
 //! | bits of the index | value |
 //! |---|---|
@@ -10,15 +10,15 @@
 //! | 16 to 30 | a hash of the set's identity, below `0x7fff` |
 //! | 0 to 15 | `k` |
 //!
-//! So the positions of a subscription still ascend, and none is above a command that the subscriber lacks.
+//! Encoded positions still ascend, and never sort after a command that the subscriber has yet to receive.
 
 use super::Position;
 use crate::types::SetId;
 
 const IS_NAMED: u32 = 1 << 31;
 const INDEX_BITS: u32 = 16;
-/// The number of possible hash values. The value `0x7fff` is excluded, because it could produce the highest index, which a program may use
-/// to mean the end of a decree.
+/// The number of possible hash values. The hash `0x7fff` is excluded, because it could produce the index `u32::MAX`. Programs may use that
+/// index to mean the end of a decree.
 const HASHES: u32 = 0x7fff;
 
 /// A hash of the identity of a set.

@@ -1,4 +1,4 @@
-//! A hash of a command as `serde` sees it, whatever the order of its collections [V7-60].
+//! Hashes a command through its `Serialize` implementation. The hash ignores the order of the items in collections [V7-60].
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -162,7 +162,7 @@ impl<'a> ser::Serializer for Printer<'a> {
     }
 
     fn serialize_f64(self, number: f64) -> Result<Print, Error> {
-        // Processors differ in the bits of a NaN.
+        // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
         let is_null = !number.is_finite();
         self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|print| Print {

@@ -13,8 +13,8 @@ use crate::replica::{Refused, Replica, timer};
 /// The maximum number of reads that share one query.
 const MOST: usize = 4096;
 
-/// The number of reads that are answered at once. That many tasks fit in the queue of one tokio thread, and run while their memory is still
-/// in the cache.
+/// The number of reads that are woken together. It is small enough that their tasks fit in the run queue of one tokio worker, and stay in
+/// the processor's cache.
 const PORTION: usize = 128;
 
 /// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this takes no system call.
@@ -37,12 +37,13 @@ pub(super) struct Reads {
     replica: Replica,
     timeout: Duration,
     calls: Arc<Calls<Answer>>,
-    /// Sends the call numbers of new reads to the task that asks the replica. `None` without a tokio runtime that is always running.
+    /// The channel to the helper task that batches reads. It carries the call number of each new read. It is `None` if no suitable tokio
+    /// runtime is available.
     begun: Option<mpsc::UnboundedSender<usize>>,
 }
 
 impl Reads {
-    /// Reads fail `timeout` after they began.
+    /// Spawns the helper task that batches reads, if `runtime` is given. `timeout` applies to each read.
     pub(super) fn new(replica: Replica, timeout: Duration, runtime: Option<Handle>) -> Reads {
         let calls = Arc::default();
         let begun = runtime.map(|runtime| {
@@ -64,7 +65,7 @@ impl Reads {
         let mut helper = self.begun.as_ref();
         loop {
             let call = self.calls.begin_until(until);
-            // A lone read asks the replica directly, which avoids the two helper tasks.
+            // A read without concurrent reads queries the replica directly, because batching would only add two task switches.
             if call.is_alone() || helper.take().is_none_or(|begun| begun.send(call.number()).is_err()) {
                 let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
                 self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
@@ -103,8 +104,8 @@ impl Drop for Group {
     }
 }
 
-/// The reads that have begun but are not in a `Group` yet. When the runtime ends, the channel is closed and these reads are completed. Only
-/// a `Group` completes its own reads, because completing a call number twice could answer a later read that reuses the number.
+/// The queue of reads that are not yet in a `Group`. When the runtime shuts down, only the reads in this queue are completed here.
+/// Completing a grouped read as well could answer a later read that reuses its call number.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<Answer>>,
@@ -116,7 +117,7 @@ impl Drop for Begun {
         let mut left = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
         let drain = async { while self.begun.recv_many(&mut left.numbers, MOST).await > 0 {} };
         let mut drain = std::pin::pin!(tokio::task::coop::unconstrained(drain));
-        // The channel is closed, so this loop waits only for a sender that has already begun to send.
+        // This busy wait is short. The channel is closed, so only a send that is already in progress can keep `drain` pending.
         while drain.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             std::thread::yield_now();
         }
@@ -140,7 +141,7 @@ impl Begun {
             let runtime = runtime.clone();
             // If the replica refuses the query, it drops `group`. Each read of the group then sends its own query.
             let _ = replica.when_current(timeout, move |answer| {
-                // Waking many tasks from the runtime costs far less than from another thread.
+                // Complete the reads in a task, because waking the callers from inside the runtime is much cheaper than from this thread.
                 runtime.spawn(group.end_in_portions(answer));
             });
         }

@@ -25,7 +25,7 @@ pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
     C::decode(command).unwrap_or_else(|error| unreadable(&error))
 }
 
-/// Like `decode`, for a command that must not lose a field [V7-53].
+/// Like `decode`, but also panics if decoding has dropped a field of the command [V7-53].
 pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
     let command: C = decode(bytes);
     command.check_whole(bytes).unwrap_or_else(|error| unreadable(&error));
@@ -62,7 +62,8 @@ pub(super) fn too_large() -> io::Error {
     io::Error::other("it is too large")
 }
 
-/// Encodes a request of at most `limit` bytes. A command that cannot be read again would end every replica, so it is refused.
+/// Encodes a request of at most `limit` bytes. Fails if the command cannot be decoded back, because such a command would stop every
+/// replica.
 pub(super) fn encode<C: Codec>(
     kind: Kind,
     time: Option<Time>,

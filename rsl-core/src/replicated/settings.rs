@@ -38,7 +38,7 @@ pub enum SettingsError {
     /// This member's id is not among the members.
     #[error("member {0} is not among the members")]
     NotAMember(MemberId),
-    /// A named setting is missing, unknown or wrong. The text has its name as it was written.
+    /// A setting that is given by name is missing, unknown or invalid. The message names the setting as the caller spelled it.
     #[error("{0}")]
     Named(String),
 }
@@ -126,8 +126,8 @@ impl Member {
     }
 }
 
-/// The member set with the client addresses in its cookie, which every protocol version carries. The cookie has one line for each address,
-/// with the id first.
+/// Builds a `MemberSet`. The client addresses are stored in the configuration cookie, because every protocol version carries that cookie.
+/// Each line of the cookie has the form `ID ADDRESS`.
 pub(super) fn member_set(members: &[Member]) -> MemberSet {
     let lines = members.iter().filter(|member| !member.client.is_empty());
     let cookie: String = lines.map(|member| format!("{} {}\n", member.node.id, member.client)).collect();
@@ -145,8 +145,8 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
     set.nodes.iter().map(|node| Member { node: node.clone(), client: client(node) }).collect()
 }
 
-/// The settings of one replica. They start with the defaults for new services, [`ConfigBuilder::for_new_service`] and
-/// [`Setup::for_new_service`], and a leader that hands over [keeps its state](Setup::step_down_in_place).
+/// The settings of one replica. The defaults are those of [`ConfigBuilder::for_new_service`] and [`Setup::for_new_service`]. In addition, a
+/// leader [keeps its state](Setup::step_down_in_place) when it steps down.
 #[derive(Clone)]
 pub struct Settings {
     pub(super) config: ConfigBuilder,
@@ -212,8 +212,8 @@ impl Settings {
         }
     }
 
-    /// A new set begins only when all its first members run. That is safer: otherwise a founder that loses its disk can create the set a
-    /// second time, together with a founder that has not run yet.
+    /// Makes a new set wait until all its founders are running. Without this wait, the set could be created twice: a founder that has lost
+    /// its disk could form a majority with a founder that has never run.
     #[must_use]
     pub fn wait_for_all_founders(self) -> Settings {
         self.setup(|setup| setup.wait_for_all_founders(true))
@@ -233,7 +233,7 @@ impl Settings {
         self
     }
 
-    /// Changes options of the replica, such as TLS, after the changes of earlier calls.
+    /// Changes options of the replica, such as TLS. If this method is called several times, the changes are applied in order.
     #[must_use]
     pub fn setup(mut self, change: impl Fn(Setup) -> Setup + Send + Sync + 'static) -> Settings {
         let before = self.adjust;
@@ -248,8 +248,8 @@ impl Settings {
         self
     }
 
-    /// Sets how many bytes the set's [idempotency keys](super::Replicated::write_with_key) may take when this member writes a key. There is
-    /// room for one key in each 256 bytes, and half of the bytes are for their answers. Default 512 MiB.
+    /// Sets the memory limit for the set's [idempotency keys](super::Replicated::write_with_key). The limit applies to the writes that this
+    /// member submits. It allows one key per 256 bytes, and reserves half of the memory for stored answers. Default 512 MiB.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {
         self.config.0.key_memory = ByteSize::bytes(bytes);

@@ -14,9 +14,9 @@ const LARGE_STATE_DROP: Duration = Duration::from_millis(5);
 
 /// What a [`Replicated`](super::Replicated) can hold: every [`Application`], and [`OnDisk`](super::OnDisk). Do not implement it.
 pub trait Replicable: Send + Sync + 'static {
-    /// What changes the state.
+    /// The type of the commands that change the state.
     type Command: Codec;
-    /// What a write returns.
+    /// The type of the result that a write returns.
     type Answer: Codec;
 
     #[doc(hidden)]

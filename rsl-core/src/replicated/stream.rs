@@ -50,10 +50,10 @@ pub enum StreamError {
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
     progress: watch::Receiver<Progress>,
-    /// The position of the next command to decode. `ready` holds the commands that are already decoded, which come from the log entry in
-    /// `taken`.
+    /// The position of the next command to decode. Commands that are decoded but not yet returned are buffered in `ready`.
     next: Position,
-    /// The hash of the set's identity that the starting position contains. It is cleared once it has matched this member's set.
+    /// The identity hash that was encoded in the starting position, if any. It is cleared once it has been verified against this member's
+    /// set.
     history: Option<History>,
     ready: VecDeque<Applied<A::Command>>,
     taken: Option<Arc<AppliedDecree>>,
@@ -82,7 +82,8 @@ impl<A: Replicable> Stream<A> {
                 return Ok(applied);
             }
             let has_ended = self.progress.borrow_and_update().has_ended;
-            // Finish the log entry that the stream already holds, because the member may have dropped that entry from its recent commands.
+            // Prefer the log entry that the stream already holds. The member may have evicted that entry from its buffer of recent
+            // commands.
             let found = match self.taken.as_ref().filter(|decree| self.next < decree.next_position()) {
                 Some(decree) => Ok(Some(Arc::clone(decree))),
                 None => self.replicated.0.machine.core.recent().find(self.next),
@@ -107,16 +108,16 @@ impl<A: Replicable> Stream<A> {
     ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
         let applied = self.next().await?;
         if self.replicated.0.replica.shared().progress.is_refuted() {
-            // This member's state is known to be wrong, and so are its answers. This error makes the subscriber read the state again, after
-            // the member is repaired.
+            // This member has diverged, so its answers cannot be trusted. `FellBehind` makes the subscriber read the state again once the
+            // member is repaired.
             return Err(StreamError::FellBehind { oldest: self.next });
         }
         let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
-    /// The position from which another stream can continue this stream. It also advances over decrees without commands, so that it stays
-    /// within the range that a member keeps.
+    /// Returns the position at which a new stream can resume this stream. The position also advances past empty decrees, so that it does
+    /// not become too old while the set is idle.
     #[must_use]
     pub fn position(&self) -> Position {
         self.ready.front().map_or(self.next, |applied| applied.position)
@@ -127,8 +128,8 @@ impl<A: Replicable> Stream<A> {
         let at = self.position();
         match (self.history, self.replicated.history()) {
             (Some(given), _) => given.name(at),
-            // Release 1.1.0 resumes a position that encodes the set's identity at the start of its batch. So encode the identity only at
-            // the start of a batch, or if no member runs an earlier release.
+            // Release 1.1.0 cannot resume in the middle of a batch if the position encodes the set's identity: it would repeat the whole
+            // batch. So encode the identity only at the start of a batch, or if no member runs an earlier release.
             (None, Some(own))
                 if at.index == 0 || !self.replicated.0.replica.shared().service.has_earlier_release() =>
             {
@@ -152,8 +153,9 @@ impl<A: Replicable> Stream<A> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// The commands from a position on, at any member. To continue a stream, here or elsewhere, give the [`next`](Position::next) of its
-    /// last position. A member keeps only [its newest commands](super::Settings::stream_memory), and none from before it loaded its state.
+    /// Returns a stream of the applied commands, starting at `from`. It works at any member. To resume a stream, pass the
+    /// [`next`](Position::next) of the last position received. A member keeps only [its newest commands](super::Settings::stream_memory),
+    /// and none from before it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
         let (next, history) = History::split(from);

@@ -30,7 +30,7 @@ impl<A: Replicable> Replicated<A> {
         })
     }
 
-    /// The request for a command, or the reason why the command has to wait.
+    /// Encodes a command as a request. Returns `Ok(Err(_))` if the command cannot be submitted yet and has to wait.
     fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let core = &self.0.machine.core;
         let needs = A::version_for(command);
@@ -48,8 +48,8 @@ impl<A: Replicable> Replicated<A> {
             .map_err(WriteError::Invalid)
     }
 
-    /// Builds the request for a command, and waits if that is not possible yet. A write at any member passes its deadline as `until`. Other
-    /// writes wait only while this member leads.
+    /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the deadline `until`. Without a
+    /// deadline, the call waits only while this member is the leader.
     pub(super) async fn request(
         &self,
         kind: Kind,

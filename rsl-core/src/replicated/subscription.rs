@@ -8,9 +8,10 @@ use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream,
 /// What a [`Subscription`] yields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Update<State, Command, Answer> {
-    /// What was read from the state. It replaces all earlier updates.
+    /// The result of reading the current state. It supersedes all earlier updates.
     State(State),
-    /// The next command, with its answer. An entry that only advances the time has neither. An answer that its codec refuses is `None` too.
+    /// The next applied command and its answer. The answer is `None` if it cannot be encoded. For a log entry that only advances the time,
+    /// both the command and the answer are `None`.
     Applied(Applied<Command>, Option<Answer>),
 }
 
@@ -63,9 +64,9 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Yields the result of calling `read` on the state, and then each later command with its answer. With the position of an earlier
-    /// subscription it resumes that subscription. Whenever this member no longer has the next command, it yields the state again. It also
-    /// yields the state if the position is from before a recovery or a restore.
+    /// Subscribes to the state. The subscription first yields the result of `read`, and then each later command with its answer. To resume
+    /// an earlier subscription, pass its position as `from`. The state is read again whenever this member no longer has the next command,
+    /// or if `from` predates a recovery or a restore.
     pub fn subscribe<State, Read: FnMut(&A) -> State>(
         &self,
         from: Option<Position>,

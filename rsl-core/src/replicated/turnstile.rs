@@ -1,8 +1,8 @@
 //! Lets reads wait for a long transaction without blocking their thread.
 //!
-//! A read cannot queue at the lock of the state, and a busy application would take the lock again before a woken read is polled. So the
-//! execution waits a moment for the reads that it has woken. A future that nobody polls delays the execution once, and for that moment
-//! only.
+//! An async read must not block on the state's lock, so it is woken when the lock is released. A busy execution thread would take the lock
+//! again before the read runs. To prevent starvation, that thread waits briefly for the reads that it has woken. A read that is never
+//! polled causes only one such wait.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -10,9 +10,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// The longest that the execution waits for woken reads.
+/// The maximum time that the execution thread waits for the woken reads to finish.
 const OPEN: Duration = Duration::from_millis(50);
-/// A read blocks its thread for this long at most. That is enough for a usual batch, and costs less than a wake-up.
+/// The maximum time that a read blocks its thread on the state's lock. A typical batch finishes within this time, and a short block is
+/// cheaper than an async wake-up.
 const SHORT: Duration = Duration::from_millis(1);
 
 /// A guard that each woken read holds. The execution thread waits up to `OPEN` for all tickets to be dropped.
@@ -30,7 +31,8 @@ impl Turnstile {
         if self.0.lock().is_empty() { SHORT } else { Duration::ZERO }
     }
 
-    /// Queues a read. The read has to try the lock again before it waits, because the execution may just have released the lock.
+    /// Queues a read to be woken when the state's lock is released. The caller must retry the lock before it waits, because the lock may
+    /// have been released just before this call.
     pub(super) fn queue(&self) -> oneshot::Receiver<Ticket> {
         let (sender, ticket) = oneshot::channel();
         self.0.lock().push(sender);

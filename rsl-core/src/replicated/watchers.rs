@@ -38,7 +38,8 @@ impl Watchers {
         };
         let (sender, receiver) = watch::channel(*source.borrow());
         let mut added = self.shared.added.lock();
-        // Remove closed channels here too, because another watcher may block the copying thread for a long time.
+        // Prune closed channels before the list grows. The copying thread normally does this, but a watcher can block that thread for a
+        // long time.
         if added.len() == added.capacity() {
             added.retain(|sender| !sender.is_closed());
         }
@@ -70,7 +71,7 @@ impl Shared {
             let is_last = self.is_closed.load(Ordering::SeqCst);
             senders.append(&mut self.added.lock());
             senders.retain(|sender| !sender.is_closed());
-            // Set the flag before reading the progress, so that a change between the two steps is not missed.
+            // Set `is_watched` before reading the progress, so that any later change wakes this thread.
             self.is_watched.store(!senders.is_empty(), Ordering::SeqCst);
             let now = *source.borrow();
             for sender in &senders {

@@ -34,7 +34,7 @@ struct Counted<B, P> {
     name: &'static str,
     body: B,
     panicked: Option<P>,
-    /// This field is dropped last.
+    /// This field is dropped last, so that the group counts the task until its body has been dropped.
     _membership: Membership,
 }
 

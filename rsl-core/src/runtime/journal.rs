@@ -41,7 +41,8 @@ pub(crate) struct OpenJournal {
     /// The journal's files, or `None` after a failure. The lock is held during a commit.
     files: Mutex<Option<JournalFiles>>,
     has_failed: AtomicBool,
-    /// The worker and the task that commit a shared journal. If `None`, the journal has only one log, whose writer commits.
+    /// The worker pool and the task that commit a shared journal. This is `None` for the journal of a single replica, where the thread that
+    /// writes the log also commits.
     writer: Option<(Arc<Workers>, Arc<Task>)>,
     /// The workers that sync log files when a journal file is full, so that the journal file can be reused.
     releasers: Arc<Workers>,
@@ -58,7 +59,7 @@ struct Queue {
 
 struct JournalFiles {
     journal: Journal,
-    /// Receives the previous journal file for reuse, once the logs with records in that file are synced.
+    /// The channel that returns the previous journal file for reuse. The file arrives once all logs with records in it are synced.
     releasing: Option<Receiver<SpareJournal>>,
 }
 
@@ -138,8 +139,8 @@ impl OpenJournal {
         }
     }
 
-    /// Records which replicas have stopped, so that the next process needs nothing from the journal. The journal's own thread does this
-    /// work, because the caller may be inside a commit.
+    /// Persists the list of cleanly stopped replicas, so that they can restart without the journal. The work runs on the journal's own
+    /// thread, because the caller may be in the middle of a commit.
     pub(super) fn close(self: Arc<Self>) {
         let Some((workers, _)) = self.writer.clone() else { return };
         if let Err(error) = workers.run(Box::new(move || while self.commit_round() {})) {
@@ -167,7 +168,8 @@ impl OpenJournal {
             }
             self.has_failed.store(true, Ordering::SeqCst);
         }
-        // Drop each log as soon as it has its result. A log keeps its directory locked, and a replica that stops now may restart at once.
+        // Drop the reference to each log right after reporting its result. The reference keeps the log's directory locked, which would
+        // block an immediate restart of that replica.
         wake_together(|| {
             waiting.into_iter().for_each(|(_, member)| member.committed(committed.as_ref().copied()))
         });
@@ -190,8 +192,8 @@ impl OpenJournal {
         waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
         left.into_iter().for_each(|key| files.journal.leave(key));
         files.journal.commit()?;
-        // Rotate the journal file before reporting the write as done. This may be the loop's thread, and the second thread can take over a
-        // blocked loop only during a write.
+        // Rotate the journal file while the write still counts as in progress. Rotation may block the loop's thread, and the second thread
+        // takes over a blocked loop only during a write.
         if !self.is_shared() {
             self.rotate(files);
         }

@@ -58,8 +58,8 @@ impl<T: Send + 'static> LogThread<T> {
         let theirs = Arc::clone(&progress);
         let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
             run(&lines, &theirs, write);
-            // `run` has dropped `write` by now. That drop may block, so `join` waits for it as if it were one more line. Count that line
-            // here.
+            // Count one extra line to signal that `run` has dropped `write`. That drop may block, so `join` waits for this signal with a
+            // timeout.
             *theirs.written.lock() += 1;
             theirs.changed.notify_all();
         })?;

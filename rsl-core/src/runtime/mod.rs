@@ -34,7 +34,7 @@ use crate::threads::{Threads, Workers};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sharing {
-    /// A replica gets its own threads if, when it starts, no other replica has threads of its own.
+    /// A starting replica gets dedicated threads only if no other replica has dedicated threads.
     #[default]
     AllButFirst,
     /// All replicas share their threads.
@@ -68,7 +68,7 @@ pub(crate) struct Parts {
     /// The trunks of the runtime. `None` if the operating system provides no random numbers.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) replicas: Replicas,
-    /// Replicas that share a journal must have the same disk.
+    /// The default disk of all replicas of this runtime. Replicas can share a journal only if they use the same disk object.
     pub(crate) disk: Arc<dyn Disk>,
 }
 
@@ -134,8 +134,8 @@ impl Runtime {
         (!self.0.is_closed.load(Ordering::SeqCst)).then_some(counted)
     }
 
-    /// Counts a replica as having its own threads. Returns `None` if the replica has to share threads, because `wants` or the runtime's
-    /// policy says so.
+    /// Decides whether a replica gets dedicated threads. Returns a guard that counts the replica if so, and `None` if it must share
+    /// threads. `wants` overrides the runtime's policy, and `Some(true)` means sharing.
     pub(crate) fn own_threads(&self, wants: Option<bool>) -> Option<Counted> {
         let (counted, others) = Counted::new(self, |parts| &parts.with_own_threads);
         let shares = wants.unwrap_or(match self.0.sharing {
@@ -143,7 +143,7 @@ impl Runtime {
             Sharing::All => true,
             Sharing::None => false,
         });
-        // Shared event loops need 64-bit tokens, so on a narrower system every replica gets its own threads.
+        // On a 32-bit system, every replica gets dedicated threads, because shared event loops need 64-bit event tokens.
         (!shares || usize::BITS < u64::BITS).then_some(counted)
     }
 

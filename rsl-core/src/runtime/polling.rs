@@ -3,7 +3,7 @@
 /// The size of the system's affinity mask. `core_affinity` panics at higher numbers.
 const PROCESSORS: usize = if cfg!(windows) { usize::BITS as usize } else { 1024 };
 
-/// The threads that do not sleep.
+/// Identifies a thread that polls for work instead of sleeping.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Poller {
     Loop,

@@ -21,7 +21,7 @@ pub fn service_thread(name: &str) -> Builder {
     }
 }
 
-/// Shows other threads for how long one thread has been in a call.
+/// Measures how long a thread has been in its current call. Other threads can read the measurement.
 #[derive(Debug)]
 pub struct Stopwatch {
     created: Instant,

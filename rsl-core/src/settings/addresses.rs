@@ -10,8 +10,8 @@ use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
 use crate::types::{MemberId, MemberSet, Node};
 
-/// The members in the form that files and messages may hold. An application may have resolved the names itself, and the
-/// IPv4 stand-in for an IPv6 address means nothing outside this process.
+/// Removes the IPv4 stand-ins for IPv6 addresses, so that the members can be stored or sent. A stand-in is valid only in this process. It
+/// can occur here if the application has resolved the host names itself.
 pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
     for node in &mut members.nodes {
         let IpAddr::V6(address) = real_ip(node.ip) else { continue };
@@ -47,7 +47,7 @@ impl Value for Listen {
 /// How operators reach a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Admin {
-    /// Through a socket in the data directory.
+    /// Operators connect through a local socket in the data directory.
     Socket,
     SocketAt(PathBuf),
     Tls,
@@ -77,8 +77,8 @@ impl Setup {
         self.config.local_ip(&self.node)
     }
 
-    /// The addresses of the packet port and of the learn port. If `listen` moves the packet port, the learn port moves
-    /// by the same amount.
+    /// Returns the listening addresses of the packet port and the learn port. If the setting `listen` overrides the packet port, the learn
+    /// port is shifted by the same offset.
     pub(crate) fn listeners(&self) -> [SocketAddrV4; 2] {
         let port = self.config.listen.map(|Listen(address)| address.port()).filter(|port| *port != 0);
         let shift = port.map_or(0, |port| port.wrapping_sub(self.node.rsl_port));
@@ -86,7 +86,7 @@ impl Setup {
         ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
     }
 
-    /// Whether the replica listens on all addresses without TLS, although no setting has asked for all addresses.
+    /// Returns true if the replica listens on all addresses by default, rather than because of a setting, and TLS is off.
     pub(crate) fn is_exposed(&self) -> bool {
         let is_chosen = self.config.listen.is_some() || self.config.listen_on_all;
         self.local_ip().is_unspecified() && !is_chosen && !self.tls.is_enabled()

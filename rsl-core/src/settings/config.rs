@@ -29,17 +29,17 @@ pub enum ConfigError {
     /// No setting has this name.
     #[error("there is no setting {0:?}; `rsl settings` lists them")]
     Unknown(String),
-    /// A text is not a value of its setting.
+    /// The text given for a setting cannot be parsed.
     #[error("{name} is {value:?}, expected is {expected}")]
     Malformed {
         /// The setting.
         name: String,
         /// The text.
         value: String,
-        /// What a value looks like.
+        /// A description of the expected format.
         expected: &'static str,
     },
-    /// A text is a value outside the range of its setting.
+    /// The text given for a setting is well-formed, but its value is out of range.
     #[error("{name} is {value}, allowed is {allowed}")]
     NotAllowed {
         /// The setting.
@@ -52,7 +52,7 @@ pub enum ConfigError {
     /// The settings for TLS do not fit together, or no certificate fits them.
     #[error("the settings for TLS cannot be used: {0}")]
     Tls(String),
-    /// A setting needs special hardware, and nobody has passed the setup to the function that opens it.
+    /// A setting requires special hardware, but the program has not called the function that opens that hardware.
     #[error("{setting} is set: call {function} with the setup")]
     NotApplied {
         /// The setting.
@@ -72,8 +72,8 @@ impl ConfigBuilder {
         ConfigBuilder(Config::defaults(working_dir.into()))
     }
 
-    /// The defaults for a new service: a failed primary is replaced within a second, and the replica never asks the application whether to
-    /// accept a message. All other parameters have their legacy defaults.
+    /// Returns a builder with the defaults for a new service: a failed primary is replaced within a second, and the replica never asks the
+    /// application whether to accept a message. All other parameters have their legacy defaults.
     pub fn for_new_service(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         let mut builder = ConfigBuilder::new(working_dir);
         builder.0.for_new_service(|setting| setting.is_parameter);
@@ -139,7 +139,7 @@ impl Config {
         let mut engine = self.legacy_parameters(node, version);
         engine.majority_timeout = self.majority_timeout;
         engine.steps_down_in_place = self.step_down_in_place;
-        // The retention settings keep this much log on the disk anyway.
+        // Keeping this many bytes of log costs nothing extra, because the retention settings keep them on disk anyway.
         engine.spare_logs = u64::from(self.max_logs).saturating_mul(self.max_log_len.as_bytes());
         engine.prefers_to_lead = self.preferred_primary == Some(node.id);
         engine.spreads_primaries = self.spread_primaries && self.preferred_primary.is_none();

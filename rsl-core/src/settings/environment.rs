@@ -17,8 +17,7 @@ pub fn unknown_variables() -> Vec<String> {
     std::env::vars_os().filter_map(|(name, _)| doubt(&name.to_string_lossy())).collect()
 }
 
-/// The warning for a variable with an unknown name. It never shows the value, which may be a password under a misspelt
-/// name.
+/// Returns a warning if `written` is the name of an unknown `RSL_` variable. The warning omits the value, which could be a password.
 fn doubt(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
     // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
@@ -67,7 +66,7 @@ impl Setup {
             if old == new {
                 continue;
             }
-            // A variable that was left over, or is meant for another program, must not change a service unnoticed.
+            // Log every override, because a stale or unrelated environment variable must not change a service silently.
             if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
                 tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
             } else {

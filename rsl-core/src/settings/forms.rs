@@ -12,13 +12,14 @@ use crate::types::{MemberId, NON_VOTING, Node};
 /// the host name for an IPv4 address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// Unspecified if the host is a name or an IPv6 address.
+    /// The IPv4 address. It is `0.0.0.0` if the host is a name or an IPv6 address.
     pub ip: Ipv4Addr,
     /// The packet port.
     pub port: u16,
     /// The learn port, if it was written.
     pub learn_port: Option<u16>,
-    /// The host name, or the IPv6 address, because the formats have no field for IPv6. It may end in [`NON_VOTING`].
+    /// The host name, which may end in [`NON_VOTING`]. An IPv6 address is also stored here, because the file and wire formats have no field
+    /// for it.
     pub host_name: Option<String>,
 }
 
@@ -67,7 +68,7 @@ impl FromStr for Address {
 }
 
 impl Address {
-    /// The entry of a member at this address.
+    /// Returns a `Node` with the given id and this address.
     #[must_use]
     pub fn node(&self, id: MemberId) -> Node {
         let host_name = self.host_name.clone().unwrap_or_default().into();
@@ -90,14 +91,15 @@ impl Address {
         }
     }
 
-    /// The address, if it needs no look-up.
+    /// Returns the IP address, or `None` if only a name look-up can find it.
     #[must_use]
     pub fn known_ip(&self) -> Option<IpAddr> {
         host_of(&self.node(MemberId::EMPTY)).parse().ok()
     }
 }
 
-/// `HOST:PORT` for a message or a label, with the name of a member that is listed without an address.
+/// Formats `node` as `HOST:PORT`, for messages and metric labels. `HOST` is the IP address if the node has one, and otherwise the host
+/// name.
 pub(crate) fn address_of(node: &Node) -> String {
     match (String::from_utf8_lossy(node.host()), node.rsl_port) {
         (name, port) if name.is_empty() || !node.ip.is_unspecified() => format!("{}:{port}", node.ip),
@@ -127,8 +129,8 @@ pub fn unquoted(text: &str) -> &str {
     })
 }
 
-/// Splits a list at commas, semicolons, spaces and line ends. Spaces next to a character of `joints` are dropped. A member id may contain
-/// spaces, so the next word on the same line is appended to an item for which `is_whole` returns false.
+/// Splits a list at commas, semicolons, spaces and line ends. A space next to a character in `joints` is dropped. A space is kept inside an
+/// item while `is_whole` returns false for that item, because a member id may contain spaces.
 #[must_use]
 pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();
@@ -145,7 +147,7 @@ pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) 
     items
 }
 
-/// The entries in a list of members. `is_id` says which ids may stand alone, without an address.
+/// Splits a member list into its entries. An entry may be a bare id without an address, if `is_id` accepts it.
 #[must_use]
 pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Vec<String> {
     list_items(text, &['@', ':', '/'], |entry| entry.contains('@') || is_id(entry))

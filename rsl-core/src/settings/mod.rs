@@ -64,7 +64,7 @@ pub struct Setting {
     /// The setting's name in the legacy library or in an earlier release. Under a name that ends in `Sec`, `MB` or `GB`, the value is a
     /// number in that unit.
     pub other_name: Option<&'static str>,
-    /// What a value looks like.
+    /// A description of the value's format, such as "a path".
     pub form: &'static str,
     /// The value that the setting takes when it is given as a flag without a value.
     pub alone: Option<&'static str>,
@@ -99,7 +99,7 @@ impl Setting {
         format!("RSL_{}", self.name.to_uppercase())
     }
 
-    /// Whether the setting is a number that zero turns off. Zero is then also its default.
+    /// Returns true if the setting's default is zero. For such a setting, zero means off.
     fn is_off_at_zero(&self) -> bool {
         self.default.split(' ').next() == Some("0")
     }

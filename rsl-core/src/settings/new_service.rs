@@ -23,7 +23,7 @@ pub(super) const FAST_DEFAULTS: [Row; 7] = [
     Row::zeroed_log,
 ];
 
-/// Always equal, so that comparing two configurations ignores whether their values are defaults.
+/// All values compare as equal. Two configurations with the same settings are then equal, whether or not those settings are defaults.
 impl PartialEq for NewDefaults {
     fn eq(&self, _: &NewDefaults) -> bool {
         true
@@ -37,8 +37,8 @@ impl NewDefaults {
 }
 
 impl Config {
-    /// Takes the defaults of new services for the settings that `is_wanted` selects. A value that differs from the
-    /// default of ported services was chosen by the program, and stays.
+    /// Applies the new-service defaults to the settings that `is_wanted` selects. A setting is skipped if the program has already changed
+    /// it from the default for ported services.
     pub(super) fn for_new_service(&mut self, is_wanted: impl Fn(&Setting) -> bool) {
         for (row, setting) in ALL.iter().enumerate().filter(|(_, setting)| is_wanted(setting)) {
             let Some(value) = setting.for_new_services else { continue };
@@ -69,8 +69,8 @@ impl Config {
         self.keep_own_election_delay();
     }
 
-    /// Turns the default of `fast_failover` off if the program has set its own election delay. Such a program may build
-    /// leases on that delay, and fast fail-over does not wait for it.
+    /// Turns `fast_failover` off if it is on only by default and the program has set its own election delay. Such a program may base leases
+    /// on that delay, and fast fail-over can elect a primary before the delay has passed.
     const fn keep_own_election_delay(&mut self) {
         if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
             self.fast_failover = false;
@@ -82,8 +82,9 @@ impl Config {
         self.new_defaults.contains(Row::fast_failover)
     }
 
-    /// The longest pause between two log entries. Without fast fail-over, log entries may be the only sign that a primary is alive. In that
-    /// case, the default for new services is capped at a third of the election delay.
+    /// Returns the effective heartbeat interval, which is the longest pause between two log entries. Without fast fail-over, the
+    /// new-service default is capped at a third of the election delay, because log entries may then be the only sign that the primary is
+    /// alive.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
         let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {

@@ -16,8 +16,8 @@ use crate::runtime::{Runtime, ThreadSpawner};
 use crate::storage::Disk;
 use crate::types::{MemberId, MemberSet, Node, ProtocolVersion};
 
-/// All arguments of a start except the state machine: the arguments of the legacy `Initialize`, and additional
-/// options with defaults.
+/// The arguments for starting a replica, except for the state machine. They include the arguments of the legacy `Initialize`, and further
+/// options that have defaults.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub(crate) config: Config,
@@ -25,8 +25,8 @@ pub struct Setup {
     pub(crate) given_dir: PathBuf,
     /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
-    /// The TLS environment variables, as (row in the settings table, value). They are applied when the replica starts, because only then is
-    /// it known whether the program configures TLS itself.
+    /// The TLS environment variables, as (row in the settings table, value). They are not applied until the replica starts, because the
+    /// program may still configure TLS itself.
     pub(crate) tls_variables: Vec<(usize, OsString)>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
@@ -118,8 +118,7 @@ impl Setup {
         self
     }
 
-    /// For the C ABI and `rsl`: takes the default of new services for every setting that still has the default of
-    /// ported services.
+    /// Applies the new-service defaults to every setting that the program has not changed. The C ABI and the `rsl` tool use this.
     #[doc(hidden)]
     #[must_use]
     pub fn with_new_service_defaults(mut self) -> Setup {
@@ -127,8 +126,8 @@ impl Setup {
         self
     }
 
-    /// For the C ABI: as [`with_new_service_defaults`](Self::with_new_service_defaults), but takes only the defaults that change no
-    /// callback's contract.
+    /// Like [`with_new_service_defaults`](Self::with_new_service_defaults), but skips the defaults that would change the contract of a
+    /// callback. The C ABI uses this.
     #[doc(hidden)]
     #[must_use]
     pub fn with_fast_defaults(mut self) -> Setup {
@@ -145,7 +144,8 @@ impl Setup {
         self.config.has_new_default(Row::reload_in_place as usize)
     }
 
-    /// Lowers `queue_limit`, so that full queues leave half of a limited address space free [DEC-16].
+    /// Caps `queue_limit` at a quarter of the address space limit, if there is one. Full queues then leave half of the address space free
+    /// [DEC-16].
     fn within_memory(mut self) -> Setup {
         let most = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
         self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(most));
@@ -163,7 +163,7 @@ impl Setup {
         Ok(self)
     }
 
-    /// The settings so far.
+    /// Returns the current settings.
     #[must_use]
     pub const fn config(&self) -> &Config {
         &self.config
@@ -184,8 +184,8 @@ impl Setup {
         self
     }
 
-    /// Sets the TLS settings of this replica. Default: the TLS settings of the process, [`Tls::process`]. The settings `tls_thumbprints`
-    /// and `tls_subjects` replace both if the program sets them. Environment variables are ignored if TLS is already on.
+    /// Sets the TLS settings of this replica. Default: the TLS settings of the process, [`Tls::process`]. If the program sets
+    /// `tls_thumbprints` or `tls_subjects`, those settings take precedence. Environment variables are ignored if TLS is already on.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Setup {
         self.tls = tls;
@@ -212,17 +212,17 @@ impl Setup {
         self
     }
 
-    /// Makes the log of this replica durable through a journal of its own in `directory` on `disk`, which is faster than the disk of
-    /// the data: persistent memory, with the crate `rsl-persistent-memory`. Only this replica can use the directory. All else is as
-    /// with a shared [`journal`](Self::journal), which this setting replaces. Default: none.
+    /// Gives this replica a private journal in `directory` on `disk`. Use a device that is faster than the data disk, such as persistent
+    /// memory from the crate `rsl-persistent-memory`. No other replica can use the directory. This setting replaces a shared
+    /// [`journal`](Self::journal), and otherwise works the same way. Default: none.
     #[must_use]
     pub fn journal_on(mut self, disk: Arc<dyn Disk>, directory: impl Into<PathBuf>) -> Setup {
         self.own_journal = Some((FileSystem(disk), directory.into()));
         self
     }
 
-    /// Sends packets through another transport (lanes) to the members that have the same transport: RDMA, with the crate `rsl-rdma`. Logs
-    /// and checkpoints are copied the same way. All else goes over TCP, and so does everything when a lane fails. Default: none.
+    /// Adds a second transport (lanes), such as RDMA from the crate `rsl-rdma`. It carries packets, logs and checkpoints between the
+    /// members that have it. All other traffic uses TCP, which is also the fallback when a lane fails. Default: none.
     #[must_use]
     pub fn lanes(mut self, lanes: Arc<dyn Lanes>) -> Setup {
         self.lanes = Some(lanes);

@@ -19,7 +19,7 @@ impl Value for Thumbprints {
     fn parse(text: &str) -> Result<Option<Thumbprints>, Bad> {
         let mut list = Vec::new();
         for item in items(text, &[',', ';', '\n'])? {
-            // Spaces may stand between thumbprints, or between the bytes of one thumbprint.
+            // A space can separate two thumbprints, or two bytes of one thumbprint. The length of the words decides which.
             if item.split_whitespace().all(|word| word.len() >= SHA1_DIGITS) {
                 list.extend(item.split_whitespace().map(str::to_owned));
             } else {
@@ -106,8 +106,8 @@ impl Setup {
         Ok(self)
     }
 
-    /// Applies the environment variables for TLS. A variable that was left over, or is meant for the tool, must not
-    /// replace or weaken what the program has chosen.
+    /// Applies the TLS environment variables, unless the program has its own TLS settings. A stale variable, or one meant for the `rsl`
+    /// tool, must not weaken those settings.
     fn take_tls_variables(&mut self) -> Result<(), ConfigError> {
         let has_own = self.tls.is_enabled() || self.tls.is_refusing() || self.config.accepts_somebody();
         for (row, text) in std::mem::take(&mut self.tls_variables) {
@@ -128,8 +128,8 @@ impl Config {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }
 
-    /// Whether the settings turn TLS on. Incomplete settings are an error: whoever has given them expects TLS, and must
-    /// not get plain text.
+    /// Returns whether the settings enable TLS. Incomplete TLS settings are an error, so that the replica never falls back to plain text
+    /// silently.
     fn asks_for_tls(&self) -> Result<bool, ConfigError> {
         let accepts_somebody = self.accepts_somebody();
         let has_others = self.tls_certificates.is_some()
@@ -155,7 +155,8 @@ impl Config {
         if let Some(Source(source)) = &self.tls_certificates {
             source.parse().and_then(|source| tls.set_source(source)).map_err(refused)?;
         }
-        // By default, validate the chain if peers are accepted by subject. A subject also matches expired and revoked certificates.
+        // If peers are accepted by subject, validate the certificate chain by default. Matching the subject alone would accept expired and
+        // revoked certificates.
         let validate_chain = self.tls_validate_chain.unwrap_or(self.tls_subjects.is_some());
         tls.set_accepted(&crate::net::tls::Accepted {
             thumbprints: self.tls_thumbprints.as_ref().map_or(&[], |list| &list.0),

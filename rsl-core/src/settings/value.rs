@@ -64,7 +64,7 @@ pub(super) const OFF: &[&str] = &["off", "false", "no"];
 
 /// The type of a setting.
 pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
-    /// What a value looks like.
+    /// A description of the value's format, such as "a path".
     const FORM: &str;
     /// The value that the setting takes when it is given as a flag without a value.
     const ALONE: Option<&str> = None;
@@ -105,7 +105,7 @@ pub(super) fn within<T: Value>(value: &T, range: Range) -> Result<(), [String; 3
     if (&low..=&high).contains(&value) { Ok(()) } else { Err([value.shown(), low.shown(), high.shown()]) }
 }
 
-/// Reads a number with a unit. A negative one is well-formed, but not allowed.
+/// Parses a non-negative number with a unit. A negative number returns `Ok(None)`, so that it is reported as out of range.
 fn unsigned<T>(text: &str, parse: impl Fn(&str) -> Result<Option<T>, Bad>) -> Result<Option<T>, Bad> {
     match text.strip_prefix('-') {
         Some(positive) => parse(positive).map(|_| None),
@@ -140,7 +140,7 @@ impl Value for Duration {
 impl Value for ByteSize {
     const FORM: &str = "a size, such as 100 MiB";
 
-    /// MB means MiB, as in the legacy names.
+    /// Parses a size with binary units. For example, MB means MiB, as it does in the names of legacy settings.
     fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
         // `parse_size` overflows if the digits of `u64::MAX` are followed by a digit that rounds up.
         let digits: String = text.chars().filter(char::is_ascii_digit).collect();
@@ -170,7 +170,7 @@ impl Value for u32 {
 impl Value for bool {
     const FORM: &str = "on or off";
     const ALONE: Option<&str> = Some("on");
-    // "off" differs from "not set", which takes the default.
+    // No word means "not set" for a boolean. "off" must give `false`, whereas an unset value takes the default.
     const UNSET: &[&str] = &[];
 
     fn parse(text: &str) -> Result<Option<bool>, Bad> {

@@ -58,7 +58,8 @@ pub use flaw::Flaw;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The base of the members' heartbeat and retry intervals. These intervals delay checkpoints and members that rejoin.
+/// The members' retry interval, and half of their heartbeat interval. It is short, so that tests need not wait long for checkpoints and
+/// rejoining members.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
@@ -78,7 +79,7 @@ pub struct TestSet<A: Replicable> {
     note: Option<ReadNote<A>>,
     start: Start<A>,
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
-    /// The next client id. Each call of `write` is a client of its own.
+    /// The next client id. Each call of `write` uses a new id.
     clients: AtomicU64,
     directory: TempDir,
 }
@@ -167,8 +168,8 @@ impl<A: Replicable> TestSet<A> {
         for member in 0..usize::from(count) {
             set.restart(member).await;
         }
-        // A founder that has missed the first election needs an answer from every member before it votes. Until then the set does not
-        // survive a fault.
+        // Wait until all members vote, because only then does the set tolerate a fault. A founder that missed the first election cannot
+        // vote until every member has replied to it.
         let votes = |member: &Replicated<A>| {
             member
                 .replica()

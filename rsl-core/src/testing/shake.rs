@@ -71,7 +71,8 @@ impl<A: Replicable> TestSet<A> {
                 self.write(&command).await;
             }
             if fault >= Some(2) {
-                // An election may interrupt the checkpoint. The member then restarts from its log, which is as good a test.
+                // Ignore an error, because an election may interrupt the checkpoint. The member then restarts from its log, which is also a
+                // useful test.
                 drop(self.member(self.leader().await).checkpoint().await);
             }
             match fault {
@@ -133,8 +134,8 @@ impl<A: Replicable> TestSet<A> {
         checked.unwrap_or_else(|error| panic!("{} cannot be read: {error}", file.as_ref().display()))
     }
 
-    /// The checks start from the leader's present state, because the commands may rely on what the test has written before, such as a
-    /// table.
+    /// Returns the leader's current state as the starting point of the checks. The commands may depend on the test's earlier writes, such
+    /// as the creation of a table.
     async fn origin(&self) -> Result<Origin<A>, Flaw> {
         let leader = self.member(self.leader().await);
         leader.ready().await.unwrap_or_else(|error| panic!("the leader cannot read: {error}"));

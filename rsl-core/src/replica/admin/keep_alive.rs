@@ -18,8 +18,8 @@ use crate::wire::admin::KEEP_ALIVE;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 /// How many of the last sent bytes are kept for resending, because they may be lost in network buffers.
 const TAIL: u64 = 32 << 20;
-/// How long the sender of a state waits for the receiver to reconnect. A transfer that breaks within this time of its start is restarted
-/// instead of resumed.
+/// How long the sender of a state waits for the receiver to reconnect. It is also the minimum age of a resumable transfer: a transfer that
+/// breaks earlier starts over.
 pub(crate) const RETURN: Duration = Duration::from_secs(1);
 /// How long the last bytes of a transfer are kept after all of them have been sent.
 const LINGER: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ struct Tail {
 }
 
 impl Stream {
-    /// The next bytes from this offset on. `None` at the end.
+    /// Returns the chunk of the stream that starts at `offset`, or `None` at the end of the stream.
     fn at(&self, offset: u64) -> io::Result<Option<Bytes>> {
         let gone = || io::Error::other("the transfer cannot continue there");
         let mut tail = self.tail.lock();
@@ -103,7 +103,8 @@ impl LastTransfer {
         into: &mut dyn Write,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
     ) -> io::Result<()> {
-        // If the receiver gave up while this process was stalled, this write may fail before the application starts its work.
+        // Send a keep-alive first. If the receiver has already disconnected, this write may fail, which spares the application from saving
+        // its state.
         into.write_all(&KEEP_ALIVE)?;
         let ((sender, parts), span, begun) =
             (mpsc::sync_channel(1), tracing::Span::current(), Instant::now());
@@ -115,8 +116,8 @@ impl LastTransfer {
             changed: Condvar::new(),
         });
         let mut last = self.0.lock();
-        // Record this transfer only if no other transfer is running. Otherwise a request that is refused could replace the running
-        // transfer.
+        // Make this transfer resumable only if no other transfer is running. Otherwise a request that is later refused could overwrite the
+        // record of the running transfer.
         let receiver = receiver.filter(|_| last.1.strong_count() == 0 || last.2.is_some());
         receiver.into_iter().for_each(|name| *last = (name.to_owned(), Arc::downgrade(&stream), None));
         drop(last);

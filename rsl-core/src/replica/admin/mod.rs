@@ -43,7 +43,7 @@ pub(crate) struct Administration {
     files: Arc<Files>,
     /// Held during a change of the members, because each change must start from the result of the previous change.
     changing: Mutex<()>,
-    /// Held for reading from the start of a command until its answer is written.
+    /// Each command holds a read lock until its reply is written. A stopping replica takes the write lock to wait for these replies.
     answering: RwLock<()>,
     audit: Audit,
     last_transfer: keep_alive::LastTransfer,
@@ -82,7 +82,7 @@ impl Administration {
         Some(std::path::absolute(&path).unwrap_or(path))
     }
 
-    /// Waits until the commands that have begun are answered. A command may itself have stopped the replica, as `TakeState` does.
+    /// Waits until all commands in progress are answered. This matters for a command such as `TakeState`, which stops the replica itself.
     pub(crate) fn finish_answers(&self) {
         drop(self.answering.try_write_for(ANSWER_TIMEOUT));
     }

@@ -54,17 +54,18 @@ impl Replica {
         shared.forward_until(request.into(), cookie, timer::deadline(timeout))
     }
 
-    /// Whether the local state is known, without a query to other members, to contain every write that was acknowledged before this call.
-    /// Only a primary with a [lease](crate::replica::Setup::read_lease) can know that. Otherwise use [`when_current`](Self::when_current).
+    /// Returns true if the local state is known to contain every write that was acknowledged before this call. The call does not query
+    /// other members, so only a primary with a [lease](crate::replica::Setup::read_lease) can return true. Without a lease, use
+    /// [`when_current`](Self::when_current).
     #[must_use]
     pub fn is_current(&self) -> bool {
         let shared = self.shared();
         shared.progress.is_current(|| shared.clock.now())
     }
 
-    /// Ends this replica alone, because its application cannot continue. No further request is executed and no read sees the present
-    /// decree. Call it inside the callback that fails, and return from that callback as usual. The other replicas continue, and a restart
-    /// executes the decree again.
+    /// Stops only this replica, because its application cannot continue. The replica executes no further request, and no read sees the
+    /// current decree. Call this method inside the failing callback, and then return from the callback as usual. The other replicas
+    /// continue. After a restart, this replica executes the decree again.
     pub fn fail(&self, reason: impl Into<String>) {
         self.shared().fail(reason.into());
     }

@@ -1,4 +1,4 @@
-//! Requests and reads whose bytes stay with the caller: the replica checks its limits before it copies them.
+//! Submits requests and reads from borrowed buffers. The replica checks its limits before it copies a large buffer.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::types::Decree;
 /// request.
 const SMALL: usize = 64 << 10;
 
-/// A copy of `request`, unless `admits` refuses it. Returns `QueueFull` if there is no memory for the copy.
+/// Copies `request`. A large request is first checked with `admits`. Returns `QueueFull` if there is no memory for the copy.
 fn copy(request: &[u8], admits: impl FnOnce() -> Result<(), Refused>) -> Result<Bytes, Refused> {
     if request.len() > SMALL {
         admits()?;

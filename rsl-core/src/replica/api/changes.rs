@@ -19,8 +19,8 @@ use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
 
-/// How long a change waits for a member's status. It also limits the wait for the log entry that must come before new members are told that
-/// they may vote.
+/// The timeout for each of two waits in a membership change: for the members' status replies, and for the messages that allow new members
+/// to vote. These messages have to wait for a log entry.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Replica {
@@ -46,12 +46,13 @@ impl Replica {
         })
     }
 
-    /// Like [`change_configuration`](Self::change_configuration), with a check of the caller's choice and the reason of a refusal.
+    /// Like [`change_configuration`](Self::change_configuration), but the caller chooses the safety check, and the error gives the reason
+    /// for a refusal.
     ///
     /// # Errors
-    /// When the set cannot be used, the version is below 3 [HARD-568], a member does not know several votes in flight or
-    /// non-voting members although the set has them, the check fails, or this replica is not primary. With non-voting members,
-    /// `NotPrimary` also means that an earlier change has not been executed yet.
+    /// When the set cannot be used, the version is below 3 [HARD-568], a member lacks a feature that the set uses (pipelining or non-voting
+    /// members), the check fails, or this replica is not primary. With non-voting members, `NotPrimary` also means that an earlier change
+    /// has not been executed yet.
     pub fn propose_members(
         &self,
         members: MemberSet,
@@ -113,7 +114,7 @@ impl Replica {
         change.added().find_map(is_apart).map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
     }
 
-    /// Checks which replica, if any, still answers at the old address of each moved member. `probes` holds the answers from the new
+    /// Queries the old address of each moved member, to detect a replica that still runs there. `probes` holds the replies from the new
     /// addresses.
     pub(super) fn check_old_addresses(
         change: &Change,
@@ -169,7 +170,8 @@ impl Replica {
             let (node, sender, tls) =
                 (resolved.unwrap_or_else(|| Node::clone(node)), sender.clone(), shared.tls.clone());
             let span = shared.span.clone();
-            // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone when the thread ends.
+            // The query thread is not joined, because a name look-up has no timeout. The thread may therefore outlive the channel's
+            // receiver.
             let own = shared.config.local_ip(&shared.node);
             let body = move || {
                 // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An answer over the other family
@@ -192,7 +194,7 @@ impl Replica {
     }
 }
 
-/// The address of a node that needs no look-up.
+/// Returns the IP address of `node`, or `None` if only a name look-up can find the address.
 fn literal_address(node: &Node) -> Option<IpAddr> {
     if node.ip.is_unspecified() {
         std::str::from_utf8(node.host()).ok()?.parse().ok()

@@ -33,7 +33,7 @@ const BOOTSTRAP_ROUND: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Replica {
     node: Arc<Node>,
-    /// Replaced when the replica restarts in place.
+    /// The replica's shared state, which is replaced when the replica restarts in place.
     current: Arc<ArcSwap<Shared>>,
     pub(super) last_change: Arc<LastChange>,
 }
@@ -44,7 +44,7 @@ impl Replica {
         Replica { node, current: Arc::new(ArcSwap::new(shared)), last_change: Arc::default() }
     }
 
-    /// A handle that keeps the current `Shared`, and so does not follow a restart in place.
+    /// Returns a handle that stays bound to the current `Shared`, even after the replica has restarted in place.
     pub(crate) fn of_this_run(&self) -> Replica {
         Replica { current: Arc::new(ArcSwap::new(self.run())), ..self.clone() }
     }
@@ -133,8 +133,8 @@ impl Replica {
         if !self.shared().is_starting() {
             return self.ask_for_read(Answer::Call(Box::new(done)), timeout);
         }
-        // While the state is restored, no reader thread enforces the timeout, so a timer does. The answer or the timer, whichever comes
-        // first, calls `done`.
+        // The reader threads normally enforce the timeout, but they do not run while the state is being restored. Use a timer instead.
+        // `done` is called once, when the reply arrives or the timer fires.
         let done = Arc::new(Mutex::new(Some(done)));
         let end = move |result| {
             let done = done.lock().take();
@@ -203,7 +203,8 @@ impl Replica {
         result
             .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
             .unwrap_or(Err(Refused::BootstrapFailed))?;
-        // Services expect that the primary accepts requests as soon as `bootstrap` returns.
+        // Wait until the application has been notified of its role. Services expect the primary to accept requests as soon as `bootstrap`
+        // returns.
         let (shared, begun) = (self.current.load_full(), Instant::now());
         while !shared.order.lock().is_told(shared.progress.role() == Role::Primary)
             && begun.elapsed() < BOOTSTRAP_ROUND
@@ -262,8 +263,8 @@ impl Replica {
     /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms [HARD-566]. The
     /// call also turns off [`fast_failover`](crate::replica::Setup::fast_failover) if that setting was on only by default.
     pub fn change_election_delay(&self, delay: Duration) {
-        // The minimum gives an election enough time, because its timeout is a multiple of the delay. The maximum is the largest value of
-        // the legacy parameter.
+        // An election times out after a multiple of this delay, so the lower bound leaves it enough time to finish. The upper bound is the
+        // largest value of the legacy parameter.
         let delay = delay.clamp(Duration::from_millis(100), Duration::from_secs(u32::MAX.into()));
         self.shared().change_election_delay(delay);
     }
@@ -274,7 +275,7 @@ impl Replica {
         self.command(Command::SetVotePayload(payload));
     }
 
-    /// Sets whether the replica answers messages positively. It applies only if the configuration enables this flag
+    /// Sets whether the replica accepts the messages of other members. The flag has an effect only if the configuration enables it
     /// [API-83].
     pub fn set_accept_messages(&self, accept: bool) {
         self.command(Command::SetAcceptMessages(accept));
@@ -308,7 +309,7 @@ impl Replica {
         self.shared().request_queue.is_open()
     }
 
-    /// Whether the replica is primary, and the application has been notified that all earlier terms as primary have ended.
+    /// Returns true if the replica is primary, and no notification about an earlier loss of leadership is still pending.
     #[cfg(feature = "replicated")]
     pub(crate) fn is_primary_as_told(&self) -> bool {
         self.shared().is_primary_as_told()
@@ -332,7 +333,8 @@ impl Replica {
         self.shared().is_running() && self.shared().progress.is_pending()
     }
 
-    /// The node in the newest accepted ballot, with its effective learn port. This is only a hint [API-104].
+    /// Returns the member that owns the newest accepted ballot, with its effective learn port. That member may no longer be primary
+    /// [API-104].
     #[must_use]
     pub fn current_primary(&self) -> Option<Node> {
         let node = self.shared().current_primary.lock().clone()?;

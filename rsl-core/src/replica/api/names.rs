@@ -16,7 +16,7 @@ use crate::types::Node;
 
 /// How long a call waits for the look-up that it has started.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
-/// A result that nobody has taken for this long is out of date.
+/// A look-up result becomes stale if it is not collected within this time.
 const FRESH: Duration = Duration::from_secs(5);
 
 /// A look-up is forgotten if nobody has asked for its result for this long. By then, the member has left or has a working address.
@@ -25,8 +25,8 @@ const UNWANTED: Duration = Duration::from_secs(60);
 type Found = Result<Vec<IpAddr>, String>;
 
 thread_local! {
-    /// The look-ups of the replica whose `resolve_node` runs on this thread. The value is `None` outside that call, so it needs no
-    /// destructor.
+    /// The look-up state of the replica that is currently calling `resolve_node` on this thread. The value is `None` at all other times, so
+    /// the thread-local needs no destructor.
     static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct LookUps {
     pretended: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that the last look-up has found.
     last: Vec<Ipv4Addr>,
-    /// Why the last look-up found no address.
+    /// The error message of the last look-up, if it found no address.
     pub(crate) failure: Option<String>,
 }
 
@@ -73,7 +73,7 @@ impl LookUps {
         self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
-    /// Runs `call` with the `LookUps` from `place` moved into the thread-local `CURRENT`.
+    /// Moves the `LookUps` from `place` into the thread-local `CURRENT`, runs `call`, and moves the `LookUps` back.
     pub(crate) fn during<T>(place: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
         struct Lent<'a>(&'a mut Option<Box<LookUps>>);
         impl Drop for Lent<'_> {
@@ -86,7 +86,7 @@ impl LookUps {
         call()
     }
 
-    /// The addresses that the last look-up of this thread has found. `resolve_node` returns only one of them.
+    /// Takes all addresses from the last look-up on this thread. This is needed because `resolve_node` returns only one address.
     pub(crate) fn take_last() -> Vec<Ipv4Addr> {
         let take = |current: &mut Box<LookUps>| std::mem::take(&mut current.last);
         CURRENT.with_borrow_mut(|current| current.as_mut().map(take)).unwrap_or_default()
@@ -128,7 +128,7 @@ impl LookUps {
         result.map_or_else(|_| Err("the name server has not answered yet".to_owned()), |(found, _)| found)
     }
 
-    /// The result of an earlier look-up of this name, if there is such a look-up.
+    /// Polls the pending look-up of `host` without blocking. Returns `None` if no look-up of `host` is pending.
     fn poll(&mut self, host: &str, now: Instant) -> Option<Result<(Found, Instant), RecvTimeoutError>> {
         self.running.retain(|_, running| now.duration_since(running.asked_at) < UNWANTED);
         let running = self.running.get_mut(host)?;

@@ -165,7 +165,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Executes a fast read. The state is as new as the read needs it.
+    /// Executes a fast read. The replica calls this once the state has reached the decree that the read requires.
     fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {
         let _ = (request, cookie);
     }
@@ -249,9 +249,9 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// The built-in resolver. It keeps a known address; otherwise it takes the first address of the host name [API-94] [HARD-569]. For an IPv6
-/// address it sets an IPv4 stand-in, which only this process understands. Inside `resolve_node` it waits a quarter of a second at most, and
-/// a later call has the result. The replica tries the other addresses of the name by itself.
+/// The built-in resolver. If `node` has no IP address, this function sets the first address of its host name [API-94] [HARD-569]. An IPv6
+/// address is represented by an IPv4 stand-in, which is valid only in this process. Inside `resolve_node`, the function waits at most 250
+/// ms; the result of a slower look-up is returned by a later call. The replica tries the host's other addresses automatically.
 #[must_use]
 pub fn default_resolve(node: &mut Node) -> bool {
     if node.rsl_port == 0 {

@@ -1,5 +1,5 @@
-//! Passes a requested change of the members (a wish) to the node, together with the status of the new members. The node checks the request
-//! and the status [V7-56].
+//! Submits a request for a membership change (a `Wish`). This module queries the status of the new members, and the node validates the
+//! request against their replies [V7-56].
 
 use super::handle::Replica;
 use crate::engine::Engine;
@@ -10,8 +10,8 @@ use crate::types::MemberSet;
 use crate::wire::admin::Edit;
 
 impl Replica {
-    /// Queries each member that the requested change adds or moves, and then passes the request to the node. If the replica ends, the
-    /// request is dropped.
+    /// Submits a membership change to the node, after querying the status of each added or moved member. If the replica stops, the request
+    /// is dropped.
     ///
     /// # Errors
     /// When the edit is invalid, or an added or moved member does not answer under its own id or would be unable to read the logs.
@@ -36,8 +36,8 @@ impl Replica {
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         })?;
-        // Check the old addresses last. The advice in that error assumes that the moved member already runs at its new address, with its
-        // own directory.
+        // Check the old addresses last. The error message of this check assumes that the moved member already runs at its new address with
+        // its own directory, which the previous check verifies.
         Replica::check_old_addresses(&change, &shared, &probes)?;
         shared.mailbox.post(LoopMessage::Wish(wish));
         Ok(())

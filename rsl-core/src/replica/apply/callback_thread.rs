@@ -24,13 +24,13 @@ pub(crate) enum CallbackTask {
         /// The member that an AcceptMessage question concerns, if it is still a member.
         from: Option<Node>,
     },
-    /// Deliver the notifications up to this number. Each waits until the decrees before it are executed.
+    /// Deliver the notifications up to this number. A notification is delivered only after all earlier decrees are executed.
     Notify(u64),
     /// Look up the members of a new configuration.
     Resolve,
     /// Start a copy of a checkpoint for the application [XFER-26].
     Start(StateCopy),
-    /// End the replica after the loop has ended, or leave that to the caller that unloads it.
+    /// Finish stopping the replica, now that the loop has exited. If `unloader` is set, hand this work to the caller of `unload`.
     Finish { reason: StopReason, last: Option<Box<Status>>, unloader: Option<Sender<Ending>> },
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct ThreadGroups {
     pub(crate) readers: ThreadGroup,
     /// The resolver thread.
     pub(crate) resolver: ThreadGroup,
-    /// The resolver itself.
+    /// The `Resolver` that the resolver thread runs.
     pub(crate) resolving: Arc<Resolver>,
     /// The loop's threads and the threads that the loop started.
     pub(crate) native: ThreadGroup,
@@ -162,8 +162,8 @@ impl CallbackThread {
         self.notifying == 0
     }
 
-    /// Hands the last callbacks to the caller of `unload`, if there is one, and otherwise runs them. A worker task runs them on another
-    /// thread, because its own thread may be needed for callbacks that must finish first.
+    /// Runs the final callbacks, or hands them to the caller of `unload` if there is one. On a shared worker, the final callbacks move to
+    /// another thread, because they wait for earlier callbacks that may need this worker.
     fn end(
         self,
         reason: StopReason,
@@ -198,7 +198,8 @@ impl CallbackThread {
         copier.end();
         shared.execution.change(ExecutionOrder::stop);
         groups.execution.join();
-        // The application must be told of the end even if the disk hangs. The threads that wait for the disk keep the directory locked.
+        // Do not wait for a hanging disk, because the application must still be notified of the shutdown. Threads that are blocked on the
+        // disk keep the directory locked.
         let hangs = || shared.progress.writing_for(shared.clock.now()) >= LAST_WRITE;
         if !hangs() {
             shared.close_notes();
@@ -232,8 +233,8 @@ impl CallbackThread {
     }
 }
 
-/// Asks the application without holding the callback lock. The two questions never overlap, because only this thread
-/// asks them [PROTO-173]. An application without callbacks always consents.
+/// Asks the application whether to start an election or to accept a message. The callback lock is not held. Questions never overlap,
+/// because only this thread asks them [PROTO-173]. Without a `StateMachine`, the answer is always yes.
 fn ask_application(
     shared: &Shared,
     machine: Option<&dyn StateMachine>,

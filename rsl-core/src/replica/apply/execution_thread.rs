@@ -17,7 +17,7 @@ pub(crate) struct ExecutionThread {
     shared: Arc<Shared>,
     machine: Arc<dyn ReplicaHost>,
     files: Arc<Files>,
-    /// The same object as `files`, except in tests.
+    /// The executor's access to the disk. It points to `files`, unless a test has replaced it.
     pub(crate) disk: Arc<dyn ExecutionDisk + Send + Sync>,
     /// The thread that writes a snapshot.
     saving: Option<JoinHandle<()>>,

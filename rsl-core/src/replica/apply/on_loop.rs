@@ -12,7 +12,7 @@ use crate::threads::{beside_loop, catch_panic};
 /// The longest time that the loop's thread spends executing decrees. The execution thread then takes over the remaining decrees.
 const LONGEST: Duration = Duration::from_millis(1);
 
-/// Performs the steps that the `ExecutionOrder` allows on the loop's thread, and wakes the execution thread for the rest.
+/// Executes pending steps on the loop's thread, as far as the `ExecutionOrder` allows. Wakes the execution thread if work remains.
 pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let executor = shared.executor(machine);
     let begun = shared.clock.now();

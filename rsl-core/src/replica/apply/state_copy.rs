@@ -1,4 +1,4 @@
-//! The connections and the waits with which a replica copies an on-disk state from another member.
+//! Copies an application's on-disk state from another member. This module does the networking and the waiting.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddrV4;
@@ -20,7 +20,7 @@ use crate::wire::admin::Request;
 /// The pause between two polls of the log.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Returns when the application has its state, or the replica ends.
+/// Copies the application's state from another member. Blocks until the application has the state, or the replica stops.
 pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Files) {
     let (executed, timeouts) = (shared.progress.executed(), shared.learn_timeouts());
     tracing::info!(%executed, "the application's state is older than the checkpoint or under repair, and is copied from another member");

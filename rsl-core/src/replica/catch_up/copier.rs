@@ -27,8 +27,8 @@ pub(crate) struct Copier {
     cancellers: Mutex<Vec<LearnCanceller>>,
 }
 
-/// A checkpoint copy that is ready to start. A stopping replica waits for the copy. The loop cannot start the copy's thread, because the
-/// application's `ThreadSpawner` may block.
+/// A checkpoint copy that is prepared but not started. The loop does not start the copy itself, because the application's `ThreadSpawner`
+/// may block. A stopping replica waits for the copy to finish.
 pub(crate) struct StateCopy {
     copier: Arc<Copier>,
     cookie: Cookie,
@@ -55,7 +55,8 @@ impl StateCopy {
         spawned.inspect_err(|error| tracing::error!(%error, "cannot create a thread to copy a checkpoint"))
     }
 
-    /// Starts the copy for a caller that does not wait. If no thread can be created, tells the application that no source was found.
+    /// Starts the copy when no caller is waiting for an error. If the thread cannot be created, the application is told that no source was
+    /// found.
     pub(crate) fn start_or_report(self) {
         let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
         if self.start().is_err() {
@@ -108,7 +109,7 @@ impl Copier {
                 Err(why) => tracing::info!(%peer, why, "no checkpoint from this replica"),
             }
         }
-        // This closes the connection.
+        // Cancel the finished transfer, to close its connection.
         canceller.cancel();
         if let Some(info) = copied.filter(|info| info.size > 0) {
             // From this point on, other replicas can copy this checkpoint [XFER-27].

@@ -88,8 +88,8 @@ impl Servers {
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
             _local: local.transpose().map_err(ServerFailure::Socket)?,
-            // If the learn server fails to start, close the mailbox. Otherwise dropping the local socket would hang: it waits for its
-            // requests, and they wait for a loop that never starts.
+            // If the learn server fails to start, close the mailbox. Otherwise dropping the local server would hang, because its pending
+            // requests would wait for a loop that never starts.
             _learn: LearnServer::start_at(
                 settings,
                 Arc::<LearnFiles>::clone(&source),
@@ -209,7 +209,7 @@ impl LearnSource for LearnFiles {
 
     fn checkpoint(&self, decree: Decree) -> Option<Segment> {
         let started = self.shared.clock.now();
-        // The file is opened before the check, so that it cannot disappear in between [HARD-366].
+        // Open the file before checking that the checkpoint is current, so that the file cannot disappear after the check [HARD-366].
         let file = self.open(&self.files.checkpoint_path(decree))?;
         let length = file.metadata().ok()?.len();
         (self.files.is_current(decree) && self.shared.service.serves_checkpoints()).then(|| {

@@ -49,7 +49,7 @@ impl Failures {
 }
 
 impl Transfers {
-    /// The threads of the transfers come from `spawner`, and belong to `group`.
+    /// Creates an empty set of transfers. Each transfer will run on a thread from `spawner`, which is counted in `group`.
     pub(crate) fn new(
         shared: &Arc<Shared>,
         files: &Arc<Files>,
@@ -67,8 +67,8 @@ impl Transfers {
         }
     }
 
-    /// Starts a transfer from the learn port `from`. `member` is the member at that address, if any, and `lanes` are faster connections to
-    /// use, if any. The engine always gets the result.
+    /// Starts a transfer from the learn port `from`, and reports its success or failure to the engine. `member` is the member at that
+    /// address, if any. `lanes` is an optional faster transport, such as RDMA.
     pub(crate) fn start(
         &mut self,
         fetch: FetchId,
@@ -151,7 +151,7 @@ impl Transfers {
     }
 }
 
-/// A transfer on its thread.
+/// The state of one running transfer, owned by the transfer's thread.
 struct Transfer<'a> {
     shared: &'a Shared,
     fetch: FetchId,
@@ -218,7 +218,8 @@ impl Transfer<'_> {
                 Ok(None) => break,
                 Err(error) => {
                     self.failed("the stream of votes ended early", &error);
-                    // If the first record of the source's log is damaged, the log counts as empty.
+                    // An I/O error does not show that the source's log is empty. A damaged first record, however, is treated as an empty
+                    // log.
                     empty &= !matches!(error, StreamError::Io(_));
                     break;
                 }

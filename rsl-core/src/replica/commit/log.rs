@@ -27,10 +27,10 @@ const MAX_IDLE_CHECKS: u32 = 50;
 /// A log write that takes this long is reported as hanging. The report is repeated every `REPORT_INTERVAL`.
 const HANGS: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest time that the end of a replica waits for a disk that hangs.
+/// How long a stopping replica waits for its last log write before it treats the disk as hanging.
 pub(crate) const LAST_WRITE: Duration = Duration::from_secs(2);
 
-/// The write under way, with what the statistics need.
+/// A log write in progress, with the data needed to update the statistics.
 #[derive(Debug)]
 struct Write {
     batches: Appended,
@@ -58,14 +58,14 @@ struct State {
     queue: Vec<Batch>,
     /// The start of the current write, on either thread.
     writing: Option<Instant>,
-    /// Whether the loop's thread does the current write, so that the loop is blocked meanwhile.
+    /// Whether the current write runs on the loop's thread and therefore blocks the loop.
     turns_wait: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing: Option<Instant>,
     /// Whether an execution on the loop's thread has taken too long. Until that execution ends, the second thread both runs the loop and
     /// writes the log.
     is_alone: bool,
-    /// The result of a write on the loop's thread, kept for the thread that did the write.
+    /// The result of a write on the loop's thread, and the id of that thread. `write_here` collects the result.
     result: Option<(ThreadId, Result<Written, LogWriteError>)>,
     /// One bit for each recent write, the newest in the lowest place. It is set if the write was slow.
     slow: u8,
@@ -167,8 +167,8 @@ impl Log {
             .map(|(_, result)| result)
     }
 
-    /// Returns true if the loop's thread may execute decrees, because the second thread is free to take over.
-    /// [`end_execution`](Self::end_execution) must follow then.
+    /// Tries to begin executing decrees on the loop's thread. Returns false if the second thread is busy, and so could not take over the
+    /// loop. After `true`, the caller must call [`end_execution`](Self::end_execution).
     pub(crate) fn begin_execution(&self) -> bool {
         let mut state = self.state.lock();
         if state.is_alone || state.writing.is_some() || !state.queue.is_empty() {
@@ -261,8 +261,8 @@ impl Log {
         }));
     }
 
-    /// The device calls this when the appended records are durable, or the write has failed. After a failure the replica must not promise
-    /// anything [PROTO-30].
+    /// Reports the result of a write. The device calls this when the appended records are durable, or the write has failed. After a
+    /// failure, the replica must not make any further promise [PROTO-30].
     pub(crate) fn tell(&self, durable: Result<(), LogWriteError>) {
         let mut writer = self.writer.lock();
         let has_appended = writer.appended.is_some();

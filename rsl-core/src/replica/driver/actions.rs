@@ -122,7 +122,8 @@ impl Driver {
             }
             return;
         }
-        // Prepare for a quick reply. A read involves no disk, so sleeping and waking would take most of its time.
+        // Tell the network layer to expect a message soon. A consistent read needs no disk access, so a sleep and a wake-up would dominate
+        // its latency.
         if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
             self.net.expect_message();
         }
@@ -163,7 +164,7 @@ impl Driver {
     }
 
     pub(super) fn callback_task(&self, callback_task: CallbackTask) {
-        // Only a panic ends the callback thread before the loop, and a panic also ends the loop.
+        // A failed send is ignored. It means that the callback thread has panicked, and that panic stops the loop too.
         let _ = self.callback_tasks.send(callback_task);
     }
 }

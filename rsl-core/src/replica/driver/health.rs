@@ -52,7 +52,7 @@ impl Driver {
         self.net.health().into_iter().map(peer).chain([own]).collect()
     }
 
-    /// Whether each peer of a primary has acknowledged a vote lately. In an idle set, the answers to heartbeats carry these
+    /// On a primary, returns for each peer whether it has recently acknowledged a vote. In an idle set, heartbeat replies carry the
     /// acknowledgements.
     pub(super) fn acknowledging(&self, status: &Status, now: Instant) -> Vec<(MemberId, bool)> {
         if status.role != Role::Primary {

@@ -18,9 +18,10 @@ const TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
 pub(super) struct HostedLoop {
-    /// Set to `None` when the replica ends, because the value keeps the directory locked, and the replica may start again at once.
+    /// The loop's state, which holds the directory lock. It is set to `None` when the replica stops, so that the replica can restart
+    /// immediately.
     threads: Option<Arc<LoopThreads>>,
-    /// Represents this loop in the replica's thread group, as a dedicated loop thread would.
+    /// A guard that counts this loop as a running thread in the replica's `ThreadGroup`.
     membership: Option<Membership>,
 }
 
@@ -29,7 +30,7 @@ impl HostedLoop {
         HostedLoop { threads: Some(threads), membership: Some(membership) }
     }
 
-    /// Ends the replica on another thread, because ending it waits for the disk.
+    /// Stops the replica by running `end` on a worker thread. Stopping waits for the disk, which would block the shared event loop.
     fn end_by(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
         let (membership, endings) =
@@ -80,8 +81,8 @@ impl Client for HostedLoop {
                 break timeout;
             }
         };
-        // A primary's timers may be rounded, so that heartbeats are batched. Election timers must stay random, so that one candidate is
-        // first.
+        // A primary's timeout may be rounded, so that the heartbeats of many replicas are batched. Other timeouts stay exact, because
+        // rounded election timers would make candidates start at the same time.
         if driver.node.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
     }
 

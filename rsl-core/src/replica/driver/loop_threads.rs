@@ -29,7 +29,7 @@ pub(crate) struct LoopThreads {
     servers: Mutex<Option<Servers>>,
     /// The thread that currently runs the loop.
     turning: Mutex<Option<ThreadId>>,
-    /// `None` if the replica runs on threads that others use as well.
+    /// A guard that counts this replica among those with dedicated threads. It is `None` if the replica uses shared threads.
     _own_threads: Option<Counted>,
 }
 
@@ -40,8 +40,8 @@ impl LoopThreads {
         servers: Servers,
         own: Option<Counted>,
     ) -> Arc<Self> {
-        // Execute on the loop only with dedicated threads. On a shared thread, no second thread could take over, and other replicas would
-        // wait.
+        // Execute decrees on the loop's thread only if the replica has dedicated threads. On a shared event loop, a slow application would
+        // block other replicas, and no second thread could take over.
         driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
         let (shared, servers) = (Arc::clone(&driver.shared), Mutex::new(Some(servers)));
         Arc::new(LoopThreads {
@@ -55,10 +55,10 @@ impl LoopThreads {
         })
     }
 
-    /// Starts the loop: on the event loop of `place`, or on two threads of its own.
+    /// Starts the loop. It runs on the shared event loop `place` if that is given, and otherwise on two dedicated threads.
     pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, place: Option<Place>) -> io::Result<()> {
         let runtime = &self.shared.runtime.0;
-        // A panic handler must not keep the threads' state alive after they have ended, because that state keeps the directory locked.
+        // The panic handler holds only a weak reference. A strong reference could keep the directory locked after the threads have exited.
         let panicked = |runs_turns| {
             let threads = Arc::downgrade(self);
             move |text| {
@@ -124,8 +124,8 @@ impl LoopThreads {
         }
     }
 
-    /// Writes the log, and returns true when the replica ends. Returns false if this thread must take over the loop, or if it is a worker
-    /// task with nothing to write.
+    /// Writes batches to the log until the replica stops, and then returns true. Returns false earlier if this thread must take over the
+    /// loop, or if it runs on a shared worker and has nothing to write.
     fn write_log(&self) -> bool {
         let _span = self.shared.span.enter();
         loop {
@@ -166,8 +166,8 @@ impl LoopThreads {
             if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
                 continue;
             }
-            // This thread is about to write the log. On a primary, wake the execution thread to apply the queued decrees, so that clients
-            // do not wait for the write. A secondary writes and acknowledges before it applies.
+            // This thread is about to block in a log write. A primary hands the queued decrees to the execution thread, so that clients
+            // need not wait for the write. A secondary applies them later, after it has acknowledged the write.
             if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
                 self.shared.execution.changed.notify_one();
             }
@@ -196,7 +196,7 @@ impl LoopThreads {
         drop(self.servers.lock().take());
     }
 
-    /// Handles a panic of this thread. `began` tells whether this thread ran the loop at the start.
+    /// Handles a panic of this thread. `began` is true for the thread that was assigned to run the loop first.
     fn panicked(&self, began: bool, text: String) {
         let reason = StopReason::Panicked(text);
         let runs_turns = self.turning.lock().map_or(began, |turning| turning == thread::current().id());

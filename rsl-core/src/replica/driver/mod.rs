@@ -53,7 +53,7 @@ pub(crate) struct Driver {
     has_unapplied: bool,
     paused: bool,
     has_ended: bool,
-    /// The reason for ending the replica after its last batch is submitted.
+    /// The reason for a pending stop. The replica stops after its last batch has been submitted to the log.
     ending: Option<StopReason>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Parts {
 struct Turned {
     /// The log records that the loop's thread must make durable, and then report to the node.
     batch: Option<Batch>,
-    /// Whether another thread must write the batch, so that the loop can handle the next vote without waiting for the disk.
+    /// If true, the loop must not block on the disk, because it has to handle the next vote. Another thread then writes the batch.
     is_urgent: bool,
     /// If set, the replica must stop for this reason.
     stop: Option<StopReason>,
@@ -148,7 +148,8 @@ impl Driver {
         Box::new(self.node.status())
     }
 
-    /// How long the loop may sleep if it must wake by `wake_at`. `None` means that it sleeps until another thread wakes it.
+    /// Returns how long the loop may sleep: until its next deadline, or until `wake_at` if that is earlier. Returns `None` if there is no
+    /// deadline.
     fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
         if self.is_paused() || !self.node.takes_messages() {
             return Some(PAUSED);
@@ -178,8 +179,8 @@ impl Driver {
         {
             self.callers.introductions.drain(..).for_each(|asker| drop(asker.send(known.clone())));
         }
-        // The node answers a query from the learn port in the same iteration or never. So drop the unanswered queries, unless the node is
-        // still holding messages back [WIRE-34].
+        // Drop the unanswered queries from the learn port. The node replies to a query in the same iteration or not at all, except while it
+        // is holding messages back [WIRE-34].
         if !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }

@@ -14,9 +14,9 @@ use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Un
 use crate::storage::{Disk, OsDisk, ToolDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
-/// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. Only its owner can
-/// read a new backup. A backup that replaces a file keeps that file's owner. It also keeps the permissions, unless they give everybody
-/// access. A symbolic link is followed. Returns the decree of the state.
+/// Writes a checkpoint to the backup file `path`, and returns the checkpoint's decree. The bytes go to a temporary file, which is renamed
+/// to `path` once it is verified and durable. A new backup is readable only by its owner. A backup that replaces a file keeps that file's
+/// owner. It also keeps the permissions, unless they give everybody access. A symbolic link is followed.
 ///
 /// # Errors
 /// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An earlier backup is then left
@@ -25,8 +25,8 @@ pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree
     replace_backup(path, |file| file.write_checkpoint(checkpoint))
 }
 
-/// Like [`write_backup`], but the function `state` writes the state after `decree`. `number` and `members` are the configuration of that
-/// state.
+/// Like [`write_backup`], but calls `state` to write the application's state. That state is as of `decree`, and its configuration has the
+/// given `number` and `members`.
 ///
 /// # Errors
 /// Like [`write_backup`].
@@ -46,7 +46,7 @@ pub fn check_backup_path(path: &Path) -> io::Result<()> {
     target(path).map(drop)
 }
 
-/// Where a backup goes, and the file that it replaces.
+/// Returns the absolute path of the backup, and the metadata of the file that already exists there, if any.
 fn target(path: &Path) -> io::Result<(PathBuf, Option<fs::Metadata>)> {
     let (path, earlier) = match fs::metadata(path) {
         Ok(earlier) if earlier.is_file() => (fs::canonicalize(path)?, Some(earlier)),
@@ -77,8 +77,8 @@ fn replace_backup(
     write(BackupFile { disk: &disk, path: &path, random: random(), protect: &protect })
 }
 
-/// Makes the member directory `own` for a new set, private to its owner. Every member is made from the same backup, with the same
-/// members. The new set gets an identity of its own, so that it cannot be taken for the old one.
+/// Restores a backup into the member directory `own`, which only its owner can access. All members of the new set must be restored from the
+/// same backup and member list. The new set gets a new identity, so that it cannot be confused with the old set.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -102,8 +102,8 @@ pub fn restore_with_token(
     fill_privately(own, |own| tools::restore_with_token(&disk, backup, own, members, token))
 }
 
-/// Calls `fill` to create a member directory, and makes the directory inaccessible to other users. If `own` is a symbolic link, only its
-/// present target is used.
+/// Calls `fill` to create a member directory, and makes the directory inaccessible to other users. If `own` is a symbolic link, the link is
+/// resolved once, and both steps use that target.
 fn fill_privately(
     own: &Path,
     fill: impl FnOnce(&Path) -> Result<SetId, BackupError>,

@@ -1,4 +1,4 @@
-//! The threads and the clock for the [`Attempts`] to copy a state. Members and `rsl backup` use them.
+//! Runs each of the [`Attempts`] to copy a state on its own thread. Both members and `rsl backup` use this module.
 
 use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
@@ -15,7 +15,7 @@ const ATTEMPT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A function that requests the state from a source, and reads the response through [`Watch::reader`].
 type Fetch<'a, S, T> = &'a (dyn Fn(S, &Watch) -> io::Result<T> + Sync);
 
-/// Copies a `T` from one of several sources `S`. Dropping it ends all attempts.
+/// A copy in progress, which tries sources of type `S` until one returns a `T`. Dropping this value cancels all attempts.
 pub struct Copying<'scope, 'env, S: Copy + PartialEq, T> {
     scope: &'scope Scope<'scope, 'env>,
     fetch: Fetch<'env, S, T>,
@@ -31,13 +31,14 @@ impl<S: Copy + PartialEq, T> std::fmt::Debug for Copying<'_, '_, S, T> {
 }
 
 impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S, T> {
-    /// `timeout` is the receive timeout.
+    /// Prepares a copy whose attempts call `fetch` on threads of `scope`. `timeout` is the receive timeout.
     pub fn new(scope: &'scope Scope<'scope, 'env>, timeout: Duration, fetch: Fetch<'env, S, T>) -> Self {
         let (attempts, begun) = (Attempts::new(timeout), std::time::Instant::now());
         Copying { scope, fetch, attempts, threads: Vec::new(), begun }
     }
 
-    /// Returns the result of an attempt that has ended, or waits for a moment. `sources` returns the sources for a new round of attempts.
+    /// Returns the source and the result of a finished attempt. Otherwise starts the next attempt if one is due, sleeps briefly, and
+    /// returns `None`. `sources` supplies the sources for each new round of attempts.
     pub fn poll(&mut self, sources: impl FnOnce() -> Vec<S>) -> Option<(S, io::Result<T>)> {
         if let Some(at) = self.threads.iter().position(|(_, thread)| thread.is_finished()) {
             let (source, thread) = self.threads.remove(at);
@@ -46,7 +47,8 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         }
         if let Some((source, watch)) = self.attempts.poll(Instant(0) + self.begun.elapsed(), sources) {
             let (fetch, span, own) = (self.fetch, tracing::Span::current(), Arc::clone(&watch));
-            // A successful attempt stays open until `poll` returns its result, so that no further source is asked meanwhile.
+            // Mark only a failed attempt as ended. A successful attempt counts as running until `poll` returns its result, so that no other
+            // source is tried meanwhile.
             let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());
             match thread::Builder::new().name("rsl transfer".to_owned()).spawn_scoped(self.scope, attempt) {
                 Ok(thread) => self.threads.push((source, thread)),
@@ -60,7 +62,7 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
         None
     }
 
-    /// How long no attempt has made progress.
+    /// Returns the time since any attempt last made progress.
     #[must_use]
     pub fn standstill(&self) -> Duration {
         self.attempts.standstill(Instant(0) + self.begun.elapsed())

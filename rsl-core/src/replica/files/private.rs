@@ -15,7 +15,7 @@ use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsD
 /// it while it was empty could read it later.
 #[derive(Debug)]
 pub enum PrivateDisk {
-    /// For the one new file of a backup, which belongs to this process. The file is kept open, so that it is opened by name only once.
+    /// Creates a single backup file, owned by the user of this process. The handle is kept, so that the file is never reopened by name.
     ForBackup(OnceLock<fs::File>),
     /// For the files of members. It behaves like [`ToolDisk::Private`].
     ForMembers,

@@ -1,5 +1,4 @@
-//! Detects members that run at another address than their peers have configured, and reports them to the operator on
-//! both sides [HARD-104].
+//! Detects a member whose actual address differs from its configured address. Both that member and its peers log the mismatch [HARD-104].
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -9,13 +8,13 @@ use super::resolver::Resolver;
 use crate::settings::forms::address_of;
 use crate::types::{Configuration, Instant, LogLimit, MemberId, Node};
 
-/// The advice to the operator.
+/// The advice that ends each log message about a wrong address.
 const ADVICE: &str = "if its machine has several addresses, set listen there to the listed one. If it has moved, let the host name in its entry resolve to the new address, or put that into the entry with a configuration \
                       change (`rsl member move`, or ChangeConfiguration). If a majority has moved, there is no primary for that: stop all \
                       members, and run `rsl convert DIR --members LIST` with the new addresses on each directory. Behind a proxy or NAT, use TLS and set \
                       known_by_certificate (see docs/RECOVERY.md#a-member-has-moved)";
 
-/// The time for resolving a name and for peers to connect, before anything is reported.
+/// How long an address mismatch must last before it is logged. The delay lets name look-ups finish and peers connect.
 const WARNING_DELAY: Duration = Duration::from_secs(10);
 
 /// Compares the actual addresses of members with the addresses that their peers use.
@@ -25,7 +24,7 @@ pub(crate) struct AddressCheck {
     elsewhere: BTreeMap<MemberId, (Instant, Instant)>,
     peers: LogLimit<MemberId>,
     own: LogLimit,
-    /// Since when peers have been answering this replica without any of them connecting to it.
+    /// When this replica first noticed that peers reply to it, but that no peer opens a connection to it.
     since: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! The voting configuration as the loop knows it, with the addresses in use.
+//! The loop's copy of the current configuration, with the resolved address of each member.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use crate::types::{Configuration, Instant, MemberId, Node};
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
-    /// Both flags apply to a replica that is configured by host name only. With `announces_address`, the replica tells invited members its
-    /// IP address, because its connections do not show it. With `chooses_source`, a replica that listens on all addresses connects from
-    /// that IP address.
+    /// Both flags apply only to a replica that is configured by host name alone. If `announces_address` is set, the replica announces its
+    /// IP address, because peers cannot see that address on its connections. If `chooses_source` is set, the replica binds outgoing
+    /// connections to that address, although it listens on all addresses.
     announces_address: bool,
     chooses_source: bool,
     own_ip: Option<Ipv4Addr>,
@@ -31,7 +31,8 @@ impl Members {
         let (config, has_only_name) = (&shared.config, own.ip.is_unspecified() && !own.host().is_empty());
         Members {
             announces_address: has_only_name && config.known_by_certificate,
-            // A ported service does not expect a call of ResolveNode for itself.
+            // Choosing a source address requires resolving this replica's own name. A ported service does not expect that call of
+            // ResolveNode.
             chooses_source: has_only_name
                 && config.local_ip(&own).is_unspecified()
                 && !config.legacy_main_thread,
@@ -53,14 +54,15 @@ impl Members {
         self.configuration.members.nodes.len().saturating_sub(1)
     }
 
-    /// A member as the application sees it: this replica as it was started, a peer as it was resolved [API-104].
+    /// Returns the `Node` that the application sees for `member`. A peer has its resolved address, and this replica has the address that it
+    /// was started with [API-104].
     pub(crate) fn node(&self, member: MemberId) -> Option<Node> {
         let configured = self.configuration.members.get(member)?;
         Some(if member == self.own.id { self.own.clone() } else { self.resolver.node(configured) })
     }
 
-    /// Gives the network its peers, and asks the resolver for their addresses. With `holds_back`, the callback thread makes the first
-    /// look-ups.
+    /// Switches to a new configuration, and passes its peers to the network and the resolver. If `holds_back` is set, the callback thread
+    /// makes the first look-ups instead of the resolver thread.
     pub(crate) fn enter(&mut self, configuration: Configuration, net: &mut PacketService, holds_back: bool) {
         let peers: Vec<Node> =
             configuration.members.nodes.iter().filter(|node| node.id != self.own.id).cloned().collect();
@@ -76,7 +78,7 @@ impl Members {
         self.configuration = configuration;
     }
 
-    /// Gives the network what the resolver has found. Returns whether the node is a peer.
+    /// Passes the resolved addresses of `node` to the network layer. Returns false if `node` is this replica itself.
     pub(crate) fn resolved(
         &mut self,
         now: Instant,
@@ -103,7 +105,7 @@ impl Members {
         if net.take_answered(member) { self.resolver.confirm(node) } else { self.resolver.want(node) }
     }
 
-    /// Reports members that connect from another address than the configured one, and has their names resolved.
+    /// Logs the members that connect from an unexpected address, and asks the resolver to look up their host names.
     pub(crate) fn check_addresses(&mut self, now: Instant, net: &mut PacketService) {
         self.own_ip.into_iter().for_each(|ip| net.announce_address(ip));
         self.address_check.heard(now, &self.configuration, net.take_elsewhere(), &self.resolver);

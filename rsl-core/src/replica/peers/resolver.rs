@@ -18,14 +18,14 @@ use crate::types::{LogLimit, MemberId, Node};
 
 /// An unresolved peer is resolved again after this time [WIRE-4].
 const RETRY: Duration = Duration::from_secs(1);
-/// The shortest time between two look-ups of the name of a peer that also has an address. The peer's messages and
-/// failures both cause look-ups.
+/// The minimum interval between host name look-ups for a peer that also has a configured IP address. The limit is needed because both
+/// messages and connection failures trigger look-ups.
 const NAME_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest time for which an address is tried before the next one. A minimum is needed because a peer that is down refuses connections
 /// immediately, at every address.
 const SHORTEST_USE: Duration = Duration::from_millis(500);
 
-/// What was found last for each peer: its configured entry, the application's answer, and the addresses.
+/// The latest look-up result for each peer, as (configured entry, entry returned by the application, addresses found).
 pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, (Node, Node, Found)>>>;
 
 /// Looks up the addresses of peers, and remembers the results.
@@ -45,9 +45,9 @@ struct State {
     attempts: BTreeSet<(Instant, MemberId)>,
     /// The peers that were resolved earlier.
     found: BTreeMap<MemberId, Found>,
-    /// The peers that were resolved in this configuration, as the application returned them.
+    /// The entry that the application returned for each resolved peer. The map is cleared when the configuration changes.
     nodes: BTreeMap<MemberId, Node>,
-    /// The number of calls of [`Resolver::resolve_due`] that must finish before the resolver thread continues.
+    /// The number of pending calls of [`Resolver::resolve_due`]. The resolver thread pauses while this is above zero.
     held: usize,
     /// Limits the warnings about each peer.
     said: LogLimit<MemberId>,
@@ -90,7 +90,7 @@ pub(crate) struct Found {
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
     named: Vec<Ipv4Addr>,
-    /// When the resolver itself last looked up the host name, in addition to asking the application.
+    /// When the resolver last did an extra look-up of the host name, beyond its usual call to the application.
     named_at: Option<Instant>,
 }
 
@@ -99,8 +99,8 @@ impl Resolver {
         Resolver { kept: Addresses::clone(kept), ..Resolver::default() }
     }
 
-    /// Takes over the addresses that were found before a restart in place, and returns those peers. Such an address is used until a look-up
-    /// finds a better one.
+    /// Restores the peer addresses from before a restart in place, and returns the restored peers. Each address is used until a new look-up
+    /// replaces it.
     pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
         let (mut state, mut kept) = (self.state.lock(), self.kept.lock());
         kept.retain(|_, (entry, ..)| members.iter().any(|node| node.voting(true) == entry.voting(true)));
@@ -117,13 +117,14 @@ impl Resolver {
     /// succeeds.
     pub(crate) fn want(&self, node: Node) {
         let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
-        // A new address gets time to work. If it still fails, the network reports the peer again a second later.
+        // Ignore the failure if the address has only just changed. If the new address keeps failing, the network reports the peer again a
+        // second later.
         if changed_at.is_none_or(|at| at.elapsed() >= SHORTEST_USE) {
             self.put(node, Cause::Unreachable);
         }
     }
 
-    /// Like [`want`](Self::want), but the address in use stays if the peer still has it.
+    /// Requests a look-up, like [`want`](Self::want), but keeps the current address if the peer still resolves to it.
     pub(crate) fn confirm(&self, node: Node) {
         self.put(node, Cause::Closed);
     }
@@ -135,8 +136,8 @@ impl Resolver {
         found.map(|found| all_of(found.configured, &found.named)).unwrap_or_default()
     }
 
-    /// Reports that a message with the id of `node`, a configured entry, came from another address. The resolver
-    /// checks whether the host name resolves to that address.
+    /// Reports that a message from the peer `node` came from the unexpected address `seen`. The resolver then checks whether the peer's
+    /// host name resolves to `seen`.
     pub(crate) fn heard_from(&self, node: Node, seen: Ipv4Addr) {
         if !node.host().is_empty() && !self.is_recent(node.id) {
             self.put(node, Cause::Seen(seen));
@@ -202,7 +203,7 @@ impl Resolver {
         }
     }
 
-    /// Makes the resolver thread leave the next look-ups to [`resolve_due`](Self::resolve_due).
+    /// Pauses the resolver thread until [`resolve_due`](Self::resolve_due) has done the pending look-ups on another thread.
     pub(crate) fn hold_back(&self) {
         self.state.lock().held += 1;
     }
@@ -222,7 +223,7 @@ impl Resolver {
         self.changed.notify_one();
     }
 
-    /// Resolves a peer, and tells the loop.
+    /// Resolves the address of a peer, and posts the result to the loop.
     fn look_up(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox, node: &Node, cause: Cause) {
         let mut turn = self.turn.lock();
         let found = LookUps::during(&mut turn, || self.resolve(machine, node, cause));
@@ -283,7 +284,8 @@ impl Resolver {
         let mut found = last.filter(|last| !last.is_decided).unwrap_or_else(first);
         let has_whole_name = is_by_name && looked_up.contains(&resolved.ip);
         if is_by_name {
-            // An application that uses its own name service returns only one address.
+            // The built-in look-up finds all addresses of the name. If the application used its own name service instead, only one address
+            // is known.
             found.named = if has_whole_name { looked_up } else { vec![resolved.ip] };
         }
         let needs_name = match cause {
@@ -353,7 +355,7 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
         _ if !all.contains(&used) => all.first().copied(),
         // Try the addresses in numerical order, because a name server may list them in a different order each time.
         Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
-        // Keep the address in use. A sender's address is never adopted unless the configuration or the host name confirms it.
+        // Keep the current address. The source address of a message is adopted only if it is one of the peer's known addresses, as above.
         Cause::Seen(_) | Cause::Configured | Cause::Closed => None,
     };
     chosen.unwrap_or(used)

@@ -49,7 +49,7 @@ impl ExecutionQueue {
         self.due.notify_one();
     }
 
-    /// Waits until something is due. Only a worker task, which must not block, gets [`Due::Nothing`].
+    /// Blocks until there is work to execute. On a shared worker, which must not block, this returns [`Due::Nothing`] instead.
     pub(crate) fn next(&self) -> Due {
         let mut order = self.state.order.lock();
         loop {

@@ -14,14 +14,14 @@ impl Shared {
         Executor { state: self, host, driver: self }
     }
 
-    /// The [name](Self::name_of) of the checkpoint of this decree.
+    /// Returns the path of the checkpoint of `decree`, [as the application sees it](Self::name_of).
     pub(crate) fn checkpoint_name(&self, decree: Decree) -> PathBuf {
         let file = self.checkpoint_dir.lock().join(FileName::Checkpoint(decree).to_string());
         self.name_of(&file)
     }
 
-    /// The path of `file` as the application sees it. As in the legacy library, the path begins with the working directory as the program
-    /// spelled it, unless that spelling now leads elsewhere or the directory has moved [HARD-399].
+    /// Returns the path of `file` to show to the application. As in the legacy library, the path starts with the working directory exactly
+    /// as the program gave it. If that path no longer leads to the file, a path that does is returned instead [HARD-399].
     pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
         let (given, own) = (&self.given_dir, self.config.working_dir());
         let held = self.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
@@ -50,7 +50,7 @@ impl ExecutionDriver for Shared {
     }
 
     fn replaying(&self, vote: &Vote) {
-        // The peers are not known during the replay, so only this replica can be named as primary [API-104].
+        // The peers are unknown during the replay. So report a primary only if the vote's ballot belongs to this replica [API-104].
         let own = Some(&self.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
         *self.current_primary.lock() = own.cloned();
     }

@@ -9,7 +9,7 @@ use crate::types::{Decree, MemberId};
 pub struct PeerHealth {
     /// The member.
     pub member: MemberId,
-    /// True in the entry that describes the reporting primary itself, which is the last entry of the report.
+    /// Whether this entry describes the primary itself. The primary's entry comes last in the list.
     pub is_primary: bool,
     /// The last known state of the outgoing connection to the member.
     pub connected: bool,

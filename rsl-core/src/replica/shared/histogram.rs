@@ -13,9 +13,9 @@ pub(crate) struct Histogram<const LOWEST: u32, const BUCKETS: usize> {
     pub(crate) sum: u64,
 }
 
-/// Microseconds, from 32 us to 8.4 s.
+/// A histogram of durations in microseconds, with bucket bounds from 32 us to 8.4 s.
 pub(crate) type Times = Histogram<5, 19>;
-/// Numbers, from 1 to 65,536.
+/// A histogram of counts, with bucket bounds from 1 to 65,536.
 pub(crate) type Sizes = Histogram<0, 17>;
 
 impl<const LOWEST: u32, const BUCKETS: usize> Default for Histogram<LOWEST, BUCKETS> {
@@ -28,7 +28,7 @@ impl<const LOWEST: u32, const BUCKETS: usize> Histogram<LOWEST, BUCKETS> {
     pub(crate) fn add(&mut self, value: u64) {
         self.count += 1;
         self.sum += value;
-        // The exponent of the next power of two.
+        // Find the smallest `power` with `value <= 2^power`.
         let power = u64::BITS - value.saturating_sub(1).leading_zeros();
         if let Some(bucket) = self.buckets.get_mut(power.saturating_sub(LOWEST) as usize) {
             *bucket += 1;

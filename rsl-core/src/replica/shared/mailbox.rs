@@ -61,11 +61,14 @@ pub(crate) enum LoopMessage {
     },
     /// A request for the learn ports from which a state can be copied. The primary's port comes last.
     Sources(Sender<Vec<std::net::SocketAddrV4>>),
-    /// Gives the node the proposed members and their status answers. The channel returns the members that would not participate.
+    /// Passes a proposed member list and the members' status replies to the node. The reply lists the members that would not participate,
+    /// each with the reason.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
-    /// A request for the messages that allow proposed members with new directories to vote. It is answered once the messages are known.
+    /// Asks for the messages that allow new members with empty directories to vote. The loop replies as soon as the node has these
+    /// messages.
     Introductions(Sender<Vec<(MemberId, Message)>>),
-    /// A requested change of the members, whether it is forced, and a channel that returns the members to query first.
+    /// Asks which members must be queried before a membership change. The fields are the change, whether it is forced, and the reply
+    /// channel.
     Questions(
         crate::wire::admin::Edit,
         bool,
@@ -73,14 +76,14 @@ pub(crate) enum LoopMessage {
     ),
     /// An operator requests a change of the members.
     Wish(crate::node::Wish),
-    /// A request for the member list that the current membership change aims at.
+    /// Asks for the target member list of the membership change in progress.
     Wanted(Sender<crate::wire::admin::Wanted>),
     /// Copy a checkpoint for the application [XFER-26].
     CopyState {
         /// The cookie that the StateCopied callback gets.
         cookie: Cookie,
-        /// The channel to the caller, which starts the thread of the copy. If the channel is dropped, the replica has ended. With `None`,
-        /// the callback thread starts the copy.
+        /// The channel that hands the prepared copy to the caller, who then starts it. The channel closes if the replica stops. If this is
+        /// `None`, the callback thread starts the copy.
         caller: Option<Sender<StartCopy>>,
     },
     /// Pause or resume the handling of messages and timers [PROTO-171].
@@ -96,9 +99,9 @@ pub(crate) enum LoopMessage {
 /// A function that starts the thread that copies a checkpoint.
 pub(crate) type StartCopy = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
-/// What is left to do when the loop has ended.
+/// The shutdown work that remains after the loop has exited.
 pub(crate) struct Ending {
-    /// The callback thread, which has to end first if another thread calls `finish`.
+    /// The callback thread. Any other thread must join it before calling `finish`.
     pub(crate) callbacks: ThreadGroup,
     /// Makes the last callbacks.
     pub(crate) finish: Box<dyn FnOnce() + Send>,

@@ -47,21 +47,21 @@ pub(crate) struct Reading {
     pub(crate) totals: Totals,
     /// Requests that no vote contains yet.
     pub(crate) waiting_requests: u64,
-    /// The size of the requests that are accepted but not executed.
+    /// The total size in bytes of the requests that are accepted but not yet executed.
     pub(crate) unexecuted_bytes: u64,
     /// Chosen decrees that are not executed.
     pub(crate) pending_decrees: u64,
     pub(crate) unwritten_bytes: u64,
-    /// For how long the current write to the log has been under way.
+    /// How long the current log write has been running.
     pub(crate) writing_for: Duration,
-    /// For how long the loop has not answered.
+    /// How long the loop has been unresponsive.
     pub(crate) silent_for: Duration,
-    /// How long decrees have been waiting without the application finishing any. Zero while execution has no time limit.
+    /// How long execution has been stalled while decrees are pending. It is zero while stalls are tolerated, as during a checkpoint.
     pub(crate) execution_stands_for: Duration,
-    /// For how long the present callback has kept all other calls of the C ABI waiting.
+    /// How long the current completion callback of the C ABI has been running. All other calls wait for that callback.
     pub(crate) completing_for: Duration,
     pub(crate) free_space: Option<u64>,
-    /// `None` if the loop has ended or did not answer in time.
+    /// The metrics that the loop has reported, or `None` if the loop has exited or did not reply in time.
     pub(crate) of_loop: Option<Box<LoopReading>>,
 }
 
@@ -70,9 +70,9 @@ pub(crate) struct Reading {
 pub(crate) struct LoopReading {
     pub(crate) status: Status,
     pub(crate) is_pipelining: bool,
-    /// Why the replica does not take part, or is far behind.
+    /// The reason why the replica is not ready, if it does not participate in consensus or lags far behind.
     pub(crate) unready: Option<String>,
-    /// Whether the requests that this replica has executed differ from another member's, and no majority agrees with this replica.
+    /// Whether this replica may have diverged: it has executed different requests than another member, and no majority agrees with it.
     pub(crate) differs: bool,
     /// The status of the service, if the application is a `Replicated`.
     pub(crate) service: Option<crate::node::ServiceStatus>,
@@ -80,7 +80,7 @@ pub(crate) struct LoopReading {
     pub(crate) has_lost_files: bool,
     /// Whether the configuration records a change of the members that has not finished.
     pub(crate) has_unfinished_change: bool,
-    /// For how long the oldest chosen decree has waited for the end of its execution.
+    /// The age of the oldest decree that is committed but not yet completely executed.
     pub(crate) execution_lag: Duration,
     pub(crate) health: Vec<PeerHealth>,
     /// On a primary: whether each peer acknowledges the primary's votes.
@@ -188,8 +188,8 @@ impl Reading {
     }
 }
 
-/// How long execution has been stalled. Returns zero while the state is saved or copied, and without `watch_execution`, because those cases
-/// have no time limit.
+/// Returns how long execution has been stalled. Returns zero if `watch_execution` is off, or while the state is being saved or copied,
+/// because a stall is then tolerated.
 fn execution_stands_for(shared: &Shared, totals: &Totals) -> Duration {
     let progress = &shared.progress;
     let is_excused = !shared.config.watch_execution || progress.is_saving() || progress.lacks_state();

@@ -121,7 +121,7 @@ pub(crate) struct FastReads {
     /// taking the lock.
     smallest: AtomicU64,
     threshold: u64,
-    /// The limit of `Queue::bytes`. An empty queue takes any read up to `max_len`.
+    /// The upper limit for `Queue::bytes`. As an exception, an empty queue accepts one read of up to `max_len` bytes.
     queue_limit: u64,
     max_len: u64,
     progress: Arc<Progress>,
@@ -135,7 +135,7 @@ impl FastReads {
             smallest: AtomicU64::new(u64::MAX),
             threshold: config.fast_read_threshold().into(),
             queue_limit: queue_limit.as_bytes(),
-            // A read is never sent over the network, so the legacy library accepts reads above the message limit.
+            // A read may exceed the message size limit, as in the legacy library, because it is never sent over the network.
             max_len: queue_limit.as_bytes().max(config.packet_limit()),
             progress,
         }
@@ -151,7 +151,7 @@ impl FastReads {
         self.check(&self.queue.lock(), at, len, timeout).map(drop)
     }
 
-    /// The number of decrees that a fast read has to wait for, or the reason for refusing it.
+    /// Checks whether a fast read can be accepted. Returns the number of decrees that must still be executed before the read can run.
     fn check(&self, queue: &Queue, at: Decree, len: usize, timeout: Duration) -> Result<u64, Refused> {
         self.check_len(len)?;
         if queue.closed {
@@ -190,8 +190,8 @@ impl FastReads {
         self.push(queue, distance == 0, at, Answer::Callback { payload, cookie }, timeout)
     }
 
-    /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. Once the reader threads have started, they
-    /// decide whether the read is stale.
+    /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. The staleness check is deferred until the
+    /// reader threads have started.
     pub(crate) fn submit_early(
         &self,
         at: Decree,
@@ -251,8 +251,8 @@ impl FastReads {
         Ok(ReadToken(number))
     }
 
-    /// Called when the engine has found the decree that all consistent reads up to `last` need. If the state has reached that decree,
-    /// answers the reads that need no application callback.
+    /// Sets `decree` as the read index of all pending consistent reads up to number `last`. If the state has already reached `decree`, the
+    /// reads that need no application callback are completed here.
     pub(crate) fn found(&self, ReadToken(last): ReadToken, decree: Decree) {
         let mut calls = Vec::new();
         let mut queue = self.queue.lock();
@@ -273,7 +273,8 @@ impl FastReads {
             }
         }
         self.note_smallest(&queue);
-        // Wake a reader thread even if reads are only waiting, because their decree may have been executed before they were registered.
+        // Wake a reader thread for waiting reads too, not only for ready reads. Their decree may have been executed just before
+        // `note_smallest`, and then the execution thread sends no wake-up.
         let for_readers = !queue.ready.is_empty() || !queue.consistent.is_empty();
         drop(queue);
         if for_readers {
@@ -325,8 +326,9 @@ impl FastReads {
         cookies
     }
 
-    /// Runs a reader thread, which passes each read to `answer`. For a stale read, the request is `None`. With `serialize`, reads never
-    /// overlap with execution [PROTO-182]. On a shared worker thread, this method returns false instead of waiting.
+    /// Runs the loop of a reader thread, which calls `answer` for each read. `answer` gets `None` instead of the request if the read is
+    /// stale. If `serialize` is set, reads never overlap with execution [PROTO-182]. On a shared worker, this method returns false when no
+    /// read is ready.
     pub(crate) fn run(
         &self,
         lock: &CallbackLock,

@@ -68,7 +68,8 @@ pub(crate) struct Shared {
     pub(crate) given_dir: std::path::PathBuf,
     /// A path that leads to the member directory even after the directory is moved.
     pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
-    /// Set if the consensus core is the model of the legacy library. That library shows the application the whole configuration cookie.
+    /// Set if the replica runs the model of the legacy library instead of the engine. The application then sees the whole configuration
+    /// cookie, as it does with the legacy library.
     pub(crate) models_legacy: std::sync::OnceLock<()>,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
@@ -99,7 +100,7 @@ pub(crate) struct Shared {
     pub(crate) current_primary: Mutex<Option<Node>>,
     /// Whether this state was created for a restart in place, and not for the replica's first start.
     pub(crate) is_reload: bool,
-    /// Whether a caller has asked the replica to end. This also applies while it restarts in place.
+    /// Whether a caller has asked the replica to stop. The request is also honoured during a restart in place.
     unload_wanted: AtomicBool,
     /// After a restart in place: why the replica had stopped.
     pub(crate) last_stop: Option<StopReason>,
@@ -241,8 +242,8 @@ impl Shared {
         LearnTimeouts { connect: send, send, receive: self.config.receive_timeout }
     }
 
-    /// The largest record or checkpoint header that is taken from a peer. Old logs can contain votes above this replica's message
-    /// limit [HARD-360] [HARD-38].
+    /// Returns the maximum size of a log record or checkpoint header fetched from a peer. It exceeds the message limit, because old logs
+    /// can contain larger votes [HARD-360] [HARD-38].
     pub(crate) const fn transfer_limit(&self) -> u64 {
         4 * self.config.packet_limit()
     }
@@ -265,7 +266,7 @@ impl Shared {
 
     /// Marks the replica as ended. All its threads have finished.
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
-        // Correct the reason if needed: the application may have failed in its last callbacks, or while the replica was starting.
+        // The given stop reason may be out of date. For example, the application may have failed in its final callbacks, or during startup.
         let reason = match (reason, self.failure()) {
             (StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_), _)
                 if self.service.is_abandoned() =>
@@ -320,11 +321,11 @@ impl Shared {
         }
     }
 
-    /// Whether the check of a fast read must be postponed until the state is restored. The legacy library blocks the caller instead
-    /// [API-75].
+    /// Returns true if the state is still being restored, so that a fast read must be queued without a staleness check. The legacy library
+    /// blocks the caller in that case [API-75].
     ///
     /// # Errors
-    /// When the replica takes no reads any more.
+    /// When the replica no longer accepts reads.
     pub(crate) fn is_early_read(&self) -> Result<bool, Refused> {
         match *self.life.lock() {
             Life::Starting => return Ok(!self.callbacks.is_inside()),

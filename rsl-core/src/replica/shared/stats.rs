@@ -74,14 +74,14 @@ pub(crate) struct Totals {
     pub(crate) executing: Times,
     /// The number of requests in each executed decree.
     pub(crate) requests: Sizes,
-    /// When the execution of a decree has last ended.
+    /// When the most recent decree finished executing.
     pub(crate) executed_at: Option<std::time::Instant>,
     pub(crate) elections: u64,
     pub(crate) messages_in: u64,
     pub(crate) messages_out: u64,
 }
 
-/// The counters. The loop updates most of them. Only readers compete for their lock, so the lock costs almost nothing.
+/// The statistics counters of a replica. The loop makes most updates, and contends for the lock only with threads that read the statistics.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     spans: Mutex<Spans>,

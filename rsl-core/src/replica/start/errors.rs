@@ -66,7 +66,7 @@ pub enum StartError {
     /// The member set or this node cannot be used in this version.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// RSL port 65535 has no default learn port after it. This error is never returned: such a replica starts with a warning.
+    /// This error is never returned. It describes packet port 65535, which has no default learn port; such a replica starts with a warning.
     #[error("the default learn port, RSL port + 1, is above 65535")]
     NoLearnPort,
     /// Up to version 3 the caller must give a member list [API-46].
@@ -149,7 +149,8 @@ pub enum ReplayError {
     /// The checkpoint and the log cannot be replayed.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// The decree of the checkpoint is 0, or its directory is missing or is the replayed directory [STOR-69].
+    /// The output checkpoint is invalid: its decree is 0, no output directory is given, or the output directory is the one being replayed
+    /// [STOR-69].
     #[error("a checkpoint needs a decree other than 0 and a directory other than the replayed one")]
     Output,
     /// The checkpoint could not be written.

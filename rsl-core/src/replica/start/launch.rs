@@ -36,7 +36,8 @@ impl Replica {
         Replica::start_host(setup, |replica| CallbackHost::attach(machine, replica))
     }
 
-    /// Like [`start`](Replica::start), for either kind of application. `attach` gives the application its replica.
+    /// Like [`start`](Replica::start), for either a `StateMachine` or a `Replicated` application. `attach` receives the replica's handle,
+    /// and returns the application.
     pub(crate) fn start_host(
         setup: Setup,
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
@@ -44,9 +45,9 @@ impl Replica {
         Replica::start_with(setup, attach, None, None)
     }
 
-    /// Starts a replica with another consensus core and its restart function. This is for comparisons with the old
-    /// library; a service calls [`start`](Replica::start). Any core other than the engine runs as a legacy member: it has no
-    /// identity, and does not check the set of a sender or the age of its own directory.
+    /// Starts a replica that runs the consensus core `C` and recovers with `restore`. This is for comparisons with the legacy library; a
+    /// service calls [`start`](Replica::start). Any core other than the engine runs as a legacy member: it has no set identity, so it
+    /// detects neither a sender from another set nor a stale directory.
     ///
     /// # Errors
     /// Like [`start`](Replica::start).
@@ -100,7 +101,7 @@ impl Replica {
 pub(crate) struct Launcher {
     pub(crate) setup: Setup,
     pub(crate) machine: Arc<dyn ReplicaHost>,
-    /// The addresses that the peers had last, for a restart in place.
+    /// The last resolved addresses of the peers, which are reused after a restart in place.
     pub(crate) addresses: Addresses,
     replica: Replica,
     /// The function that restores the state, if another consensus core is used.
@@ -110,7 +111,7 @@ pub(crate) struct Launcher {
 }
 
 impl Launcher {
-    /// Aborts the reads that were accepted during a start that has failed.
+    /// Aborts all queued reads after the replica has failed to start.
     fn abort_reads(&self, shared: &Shared) {
         let _inside = shared.callbacks.unlocked();
         shared.mailbox.close();
@@ -180,8 +181,8 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
     *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
-    // The log may contain a vote above the message limit. The promises that carry this vote, and the message that proposes it again, must
-    // still be delivered [DEC-19].
+    // Raise the message limit to fit the last accepted vote, which may exceed the configured limit. An election must still be able to send
+    // that vote in a promise, and to propose it again [DEC-19].
     net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
     *shared.awaited_port.lock() = Some(learn_port);
@@ -292,7 +293,7 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
     let alert = config.max_message_alert_size();
     let settings = NetSettings {
         packet_limit: config.packet_limit(),
-        // The alert size gets an extra kilobyte, as the message limit does.
+        // Add 1 KiB to the alert threshold, because the same margin is added to the message limit.
         alert_size: (alert.as_bytes() > 0).then(|| alert.as_bytes() + 1024),
         send_timeout: config.send_timeout(),
         max_outstanding: config.max_outstanding_per_replica(),
@@ -313,7 +314,7 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
             "known_by_certificate has no effect without TLS: members are known by their addresses"
         );
     }
-    // One or two lost packets are no reason to replace a connection.
+    // The timeout is at least two seconds, so that one or two lost packets do not cause a reconnect.
     net.set_stall_timeout(config.election_delay.min(config.send_timeout).max(Duration::from_secs(2)));
     let trunks = setup.trunks.as_ref().or(setup.runtime.0.trunks.as_ref());
     if let Some(lanes) = &setup.lanes {

@@ -35,7 +35,8 @@ struct Callbacks<'a> {
 }
 
 impl Callbacks<'_> {
-    /// Runs `body`, which returns whether it has ended. A task has to be [attached](attach) to the signal that wakes it.
+    /// Runs `body` on a new thread, or as a task on the shared workers. `body` returns true when it has finished. The caller must
+    /// [`attach`] a returned task to the signal that wakes it.
     fn start(
         &self,
         group: &ThreadGroup,

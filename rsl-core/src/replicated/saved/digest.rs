@@ -1,8 +1,8 @@
-//! One pass over a state, which gives its digest and tells whether JSON can hold it [V7-60].
+//! Computes the digest of a state, and checks in the same pass whether JSON can represent the state [V7-60].
 //!
-//! Logs hold the digest, so any change of the algorithm needs a new [`SCHEME`](super::SCHEME). Values with the same JSON have the same
-//! digest, apart from one rule: the order of a sequence counts only if the state itself holds it in a list of the standard library. Any
-//! other sequence may come from a hash table, whose order differs between processes.
+//! Logs hold the digest, so any change of the algorithm needs a new [`SCHEME`](super::SCHEME). In general, values with the same JSON have
+//! the same digest. The exception is the order of a sequence, which is hashed only if the state stores the sequence in a standard list,
+//! such as a `Vec`. Any other sequence may come from a hash table, whose order differs between processes.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -23,7 +23,7 @@ const JSON_NUMBER: &str = "$serde_json::private::Number";
 pub(super) enum Form {
     #[default]
     Json,
-    /// JSON may not restore the state: a map has numeric keys in a place where `serde` may buffer the map, which turns the keys into
+    /// JSON may fail to restore the state, because a map has numeric keys. If `serde` buffers that map while loading, it reads the keys as
     /// strings.
     Doubtful,
     Binary,
@@ -49,7 +49,7 @@ impl Survey {
 }
 
 struct Pass {
-    /// The stack address at which hashing began. All temporary values on the stack lie beyond it.
+    /// The stack address at which hashing began. A value between this address and the current stack frame is a temporary.
     stack: usize,
     max_depth: u32,
     found: Cell<Survey>,
@@ -175,7 +175,7 @@ const fn integer(bits: u128) -> Hashed {
 #[derive(Clone, Copy)]
 struct List {
     hash: u64,
-    /// A marker bit, followed by one byte for each item that is not yet included in `hash`.
+    /// A buffer of small items that are not yet mixed into `hash`, one byte per item. A leading 1 bit marks where the bytes begin.
     waiting: u64,
 }
 
@@ -204,7 +204,7 @@ impl List {
     }
 }
 
-/// The serializer that hashes the value at one place in the state.
+/// The serializer that hashes one value within the state.
 #[derive(Clone, Copy)]
 struct Hasher<'a> {
     pass: &'a Pass,
@@ -223,15 +223,15 @@ struct Hasher<'a> {
 
 impl<'a> Hasher<'a> {
     fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
-        // A slice counts as a temporary value. It cannot be a field, so a `Serialize` implementation has supplied it, and may have built it
-        // on the heap.
+        // Treat a slice as a temporary. A field cannot have a slice type, so the slice comes from a `Serialize` implementation, which may
+        // have just built it on the heap.
         let is_stored =
             self.is_stored && size_of::<&T>() == size_of::<usize>() && !self.pass.is_temporary(value);
         Hasher { is_stored, ..self }.lent(value)
     }
 
-    /// Hashes a value without checking whether it is a temporary, because a collection passes even its stored items as temporary
-    /// references.
+    /// Hashes a value like `nested`, but skips the test for temporaries. The test would misjudge the items of a collection, which `serde`
+    /// passes through temporary references.
     #[inline]
     fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
@@ -258,7 +258,7 @@ impl<'a> Hasher<'a> {
         if !number.is_finite() {
             self.pass.needs(Form::Binary);
         }
-        // Processors differ in the bits of a NaN.
+        // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
         Hashed { hash: if bits == 0 { 0 } else { mix(4, bits) }, kind: Kind::Scalar }
     }

@@ -1,7 +1,7 @@
-//! What [`json_state!`](crate::json_state) saves, loads and checks [V7-60].
+//! Saves, loads and checks a state for [`json_state!`](crate::json_state) [V7-60].
 //!
 //! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other state is saved as CBOR. The
-//! macro passes in what is needed of `serde_json`, for the reason that [`json`](super::json) gives.
+//! macro passes in the `serde_json` functions; the module [`json`](super::json) explains why.
 
 mod digest;
 mod read;
@@ -166,8 +166,8 @@ pub fn load<T: Serialize + DeserializeOwned + Send>(
     from: &mut dyn Read,
     json: &Json<T>,
 ) -> io::Result<()> {
-    // Empty the lists of the initial state first. Otherwise `serde` would load items into the existing items, which would keep their
-    // skipped fields. After an error here, some lists stay as they are.
+    // Empty the lists of the initial state first. Otherwise `serde` would overwrite the existing items in place, and their `#[serde(skip)]`
+    // fields would keep stale values. An error is ignored, and leaves some lists unchanged.
     let mut emptied = Vec::new();
     let _ = write::write_without_items(state, &mut emptied)
         .and_then(|()| read::read(&emptied[..], JSON_DEPTH, state));

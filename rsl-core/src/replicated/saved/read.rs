@@ -74,7 +74,7 @@ impl<R: Read> Reader<R> {
         Ok(value)
     }
 
-    /// Reads a list or a map including its end marker, which the visitor of a tuple does not ask for.
+    /// Reads a list or a map with `visit`, and then consumes the end marker. The visitor of a tuple would leave that marker unread.
     fn parts<T>(&mut self, visit: impl FnOnce(&mut Parts<'_, R>) -> Result<T, Error>) -> Result<T, Error> {
         self.nested(|reader| {
             let mut parts = Parts { reader, has_ended: false };

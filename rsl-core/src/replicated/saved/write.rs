@@ -10,7 +10,8 @@ use serde::ser::{self, Serialize};
 
 use super::Error;
 
-/// The tag that precedes a `null` once for each `Some` around the `null`. The CBOR registry lists this tag as "indirection".
+/// The CBOR tag that distinguishes `Some(None)` from `None`. It is written before a `null`, once for each enclosing `Some`. The CBOR
+/// registry calls this tag "indirection".
 pub(super) const SOME: u64 = 22_098;
 
 pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Error> {

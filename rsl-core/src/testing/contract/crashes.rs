@@ -17,7 +17,7 @@ use super::subject::{Home, Subject, call};
 use crate::replicated::Replicable;
 use crate::testing::Flaw;
 
-/// The number of batches after a `sync` during which the store crashes.
+/// The number of batches that are applied without a `sync` while crashes are simulated.
 const UNSYNCED: usize = 3;
 /// The pause between two copies of the store's files during a batch. It is shorter than most commits that wait for a disk.
 const COPY_INTERVAL: Duration = Duration::from_micros(200);
@@ -62,7 +62,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         self.origin.restart(home).map_err(|why| flaw(format!("the store cannot be opened: {why}")))
     }
 
-    /// An orderly restart loses nothing.
+    /// Checks that a clean restart loses no data.
     pub(super) fn check_restart(&self) -> Result<(), Flaw> {
         self.restored(Flaw::LoadDiffers, "a restart on the same store", |subject, at| {
             subject.sync()?;
@@ -82,7 +82,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             subject.sync()?;
             self.restart(subject.kill(), Flaw::SyncNotDurable)
         })?;
-        // Also test the `sync` that follows a load. It is the only `sync` that must store `Notes` without a preceding batch.
+        // Also test the `sync` that follows a load. This is the only case in which `sync` must store `Notes` although no batch was applied.
         let (bytes, subject) = (self.subject_at(STRIDE)?.save()?, self.origin.empty()?);
         self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
         self.restart(subject.kill(), Flaw::SyncNotDurable)
@@ -137,8 +137,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Checks that batches stay atomic when a member stops without a `sync`, and when `Batch::run` panics on a command that it cannot
-    /// decode. The risk is that many stores write their pending changes when they are dropped.
+    /// Checks that batches stay atomic in two cases: a stop without `sync`, and a panic in `Batch::run`, as an undecodable command causes.
+    /// Both are risky, because many stores flush their pending changes when they are dropped.
     pub(super) fn check_unfinished_batches(&self) -> Result<(), Flaw> {
         self.disturbed(Flaw::NotAtomic, "a stop without `sync`", |subject, at| {
             subject.sync()?;

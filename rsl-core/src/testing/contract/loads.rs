@@ -44,7 +44,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Loads an older state into a store. The store then has rows that `load` must remove, even if no command deletes rows.
+    /// Checks that `load` removes a store's previous contents. The check loads an older state over a newer state, so that there are rows to
+    /// remove even if no command deletes any.
     pub(super) fn check_load_into_used_store(&self) -> Result<(), Flaw> {
         self.restored(Flaw::LoadKeepsOldState, "a load of the state", |subject, at| {
             let bytes = subject.save()?;
@@ -65,7 +66,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             };
             let (applying, applied) = mpsc::channel::<()>();
             let (followed, written) = thread::scope(|scope| {
-                // The wait has a timeout, because the batches may wait for the snapshot.
+                // Write the snapshot after the batches are applied. The timeout avoids a deadlock if the unwritten snapshot blocks the
+                // batches.
                 let writer = scope.spawn(move || (applied.recv_timeout(patience), write(snapshot)));
                 let followed =
                     self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::SnapshotBlocks);
@@ -84,7 +86,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         Ok(())
     }
 
-    /// Like [`disturbed`](Self::disturbed), where `restore` must lose no applied batch. Also checks that the application's alarm survives.
+    /// Like [`disturbed`](Self::disturbed), with `restore` as the disturbance. `restore` must keep all applied batches and the
+    /// application's alarm.
     pub(super) fn restored(
         &self,
         flaw: fn(String) -> Flaw,
@@ -108,9 +111,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         })
     }
 
-    /// Checks that nothing was due at `lost`, an alarm time that the application no longer reports after a restore. Losing an alarm can be
-    /// harmless, as when a lease was renewed. It is a flaw only if the passing of time changes the state at `lost`, but not during an
-    /// equally long period before.
+    /// Checks that it was harmless to lose the alarm at time `lost` in a restore. For example, the alarm may belong to a lease that was
+    /// renewed. The check fails only if the state stays unchanged until just before `lost`, and then changes when the time passes `lost`.
     fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
         let (step, restored) = (&self.steps[at - 1], subject.core.alarm());
         let view_at = |batch, time| {

@@ -13,8 +13,8 @@ use crate::testing::Flaw;
 use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Header, Vote, VoteContent};
 
-/// The number of commands in each batch. An application that keeps no time gets no empty batch. The first batch is long, and `view` is not
-/// called before it, because `view` may expect a state that is not empty.
+/// The number of commands in each batch. Empty batches are skipped if the application has no clock. The first batch is long, because `view`
+/// is first called after it and may expect a non-empty state.
 const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
 /// The total number of commands in all batches.
 pub(in crate::testing) const COMMANDS: usize = 72;
@@ -51,7 +51,7 @@ pub(super) struct Recording<'a, A, V> {
     pub(super) view: &'a dyn Fn(&A) -> V,
     pub(super) steps: Vec<Step<V>>,
     pub(super) took: Duration,
-    /// From this moment on, the machine's clock shows a later second than at any time during the recording.
+    /// The wall-clock time one second after the recording ended. From then on, even a clock in whole seconds has changed.
     pub(super) later: SystemTime,
 }
 
@@ -70,7 +70,8 @@ pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> 
     Vote::new(header, &VoteContent { requests, ..VoteContent::default() }).expect("the commands fit a vote")
 }
 
-/// Describes the first answer that differs. Different bytes are ignored if one value has several encodings, as a `HashSet` has.
+/// Describes the first answer that differs between `expected` and `found`. Skips answers whose encoding is not deterministic, such as a
+/// `HashSet`.
 pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Option<String> {
     let varies = |bytes: &Vec<u8>| {
         let recode = || {

@@ -48,7 +48,7 @@ pub(in crate::testing) struct Origin<A> {
     pub(in crate::testing) note: Option<ReadNote<A>>,
     /// The directory for the stores.
     pub(in crate::testing) parent: PathBuf,
-    /// The state before the first batch, unless it is empty.
+    /// The initial state, or `None` if the application starts empty.
     pub(in crate::testing) saved: Option<Saved>,
 }
 
