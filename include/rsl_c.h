@@ -54,7 +54,7 @@
 // Use the flag of rsl_machine_set_accept_messages instead of the callback accept_message.
 #define RSL_CFG_GLOBAL_ACCEPT_FLAG 8
 
-// Do not let members of a proposed set bootstrap this replica by message.
+// Prevents other members from bootstrapping this replica with a Bootstrap message.
 #define RSL_CFG_NO_REMOTE_BOOTSTRAP 16
 
 // After it has copied a checkpoint or stepped down, the machine restarts in place instead of ending for a restart of the process. It
@@ -69,8 +69,8 @@
 // flag again. Since ABI 1.2.
 #define RSL_CFG_ZEROED_LOG 128
 
-// The machine starts although its log is damaged: it keeps what comes before the damage, and votes only after all other members
-// have answered and it has caught up with them. Since ABI 1.7.
+// Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only after it has heard from all
+// other members and has caught up with them. Since ABI 1.7.
 #define RSL_CFG_REPAIR_DAMAGE 256
 
 // As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
@@ -182,7 +182,7 @@ typedef struct rsl_config {
   uint32_t election_randomize;
   // A fast read may wait for a decree that is at most this far ahead of the last executed decree.
   uint32_t fast_read_seq_threshold;
-  // Passed votes kept in memory until they are executed; 0 = max_cache_length_mb. MiB.
+  // The memory limit for committed log entries that wait for execution, in MiB. 0 means max_cache_length_mb.
   uint32_t in_memory_execution_queue_size_mb;
   // Threads for fast reads; 0 = one per logical processor. 0..100.
   uint32_t num_reader_threads;
@@ -270,9 +270,10 @@ typedef struct rsl_exit_policy {
   uint32_t pad0;
   // Passed back to the application with every call.
   void *ctx;
-  // Return non-zero to keep the process alive. A machine that was unloaded then stays stopped. A machine that needs a restart restarts
-  // in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, the call comes before shut_down. It runs on a thread of the library,
-  // or on the thread that unloads. `machine` is NULL for RSL_EXIT_REASON_FATAL and rsl_unload_all.
+  // Called before the library ends the process. Return non-zero to keep the process alive. An unloaded machine then stays stopped. A
+  // machine that needs a restart restarts in place, as with RSL_CFG_RELOAD_IN_PLACE; for such a machine, this callback runs before
+  // shut_down. The callback runs on a library thread, or on the unloading thread. `machine` is NULL for RSL_EXIT_REASON_FATAL and
+  // rsl_unload_all.
   int32_t (RSL_CALL *on_exit)(void *ctx, struct rsl_machine *machine, int32_t reason, int32_t exit_code);
 } rsl_exit_policy;
 
@@ -296,8 +297,8 @@ typedef struct rsl_node {
   uint32_t priority;
 } rsl_node;
 
-// What the application implements. Copied when a machine is created. Every callback gets the ctx of the machine first,
-// must return normally, and may call the machine's request and query functions.
+// The callbacks that the application implements. The struct is copied when a machine is created. Every callback receives the machine's ctx
+// as its first argument, must return normally, and may call the machine's request and query functions.
 //
 // Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
 // and shut_down of an unload run on the thread that unloads. Each machine has its own threads for the other callbacks, made by
@@ -328,9 +329,9 @@ typedef struct rsl_callbacks {
   // Returns the cookie of an aborted request. A replicated request may still be executed, but without its cookie. The callback
   // has exclusive access for replicated requests; for fast reads it runs like execute_fast_read. Mandatory.
   void (RSL_CALL *abort_request)(void *ctx, rsl_status why, void *cookie);
-  // Runs with shared access. Writes the state. Return 0 to decline; no checkpoint is then saved until
-  // rsl_machine_allow_save_state. The writer belongs to the library. If the writer fails, as it does when the receiver of the
-  // state goes away, return 1: then only this save fails. Mandatory.
+  // Runs with shared access. Writes the state to the writer, which belongs to the library. Return 0 to decline, which suspends
+  // checkpoints until rsl_machine_allow_save_state. If a write fails, for example because the receiver has disconnected, still return 1,
+  // so that only this save fails. Mandatory.
   int32_t (RSL_CALL *try_save_state)(void *ctx, struct rsl_writer *writer);
   // Runs with shared access. A checkpoint of the state after seq is durable in file.
   void (RSL_CALL *state_saved)(void *ctx, uint64_t seq, const char *file);
@@ -383,14 +384,14 @@ typedef struct rsl_spawn {
   uint32_t pad0;
   // Passed back to the application with every call.
   void *ctx;
-  // Has to run start(arg) exactly once, on another thread, and return 0. Priority: 0 normal, 3 highest. Any other result means that
-  // start will never run, and fails the call that needed the thread.
+  // Must run start(arg) exactly once on another thread, and return 0. A non-zero result means that start will never run, and makes the
+  // library call that needed the thread fail. The priority is 0 for normal, and 3 for highest.
   int32_t (RSL_CALL *spawn)(void *ctx, rsl_thread_main start, int32_t priority, void *arg);
 } rsl_spawn;
 
-// Makes all executed requests durable, and returns the sequence number that is stored with them; 0 for an empty state. If it cannot, it
-// calls rsl_machine_fail. Called before each load_state, after the load_state of a copied state, and in place of try_save_state when a
-// checkpoint is due. Nothing is executed meanwhile.
+// Persists all executed requests, and returns the stored sequence number, or 0 for an empty state. On failure, the callback must call
+// rsl_machine_fail. The library calls it before each load_state, after loading a copied state, and instead of try_save_state when a
+// checkpoint is due. No request is executed during the call.
 typedef uint64_t (RSL_CALL *rsl_make_durable_fn)(void *ctx);
 
 // As rsl_make_durable_fn. It also fills set_id with the id that is stored with the sequence number. The RSL_SET_ID_SIZE bytes of set_id
@@ -435,7 +436,7 @@ typedef struct rsl_stats {
   uint32_t pad0;
   // The length of the period that these counters cover.
   uint64_t capture_time_us;
-  // How much the current sequence number has grown.
+  // The increase of the current sequence number during the period.
   uint64_t decrees_executed;
   // The number of log reads: votes that were read back from the log, and files that were served on the learn port.
   uint64_t log_reads;
@@ -471,7 +472,7 @@ typedef struct rsl_engine_status {
   int32_t version;
   // 1 while a checkpoint is being saved.
   int32_t is_saving;
-  // Number of the configuration that votes.
+  // The number of the current voting configuration.
   uint32_t configuration;
   // Number of the configuration in the executed state.
   uint32_t state_configuration;
@@ -495,9 +496,9 @@ typedef struct rsl_engine_status {
   uint64_t checkpointed_decree;
   // Size of the newest checkpoint's file.
   uint64_t checkpoint_size;
-  // A checkpoint is to be saved at this decree; 0 = none.
+  // The decree at which a checkpoint will be saved, or 0 if none is pending.
   uint64_t save_checkpoint_at;
-  // A checkpoint is to be copied at this decree; 0 = none.
+  // The decree at which a checkpoint will be copied, or 0 if none is pending.
   uint64_t copy_checkpoint_at;
 } rsl_engine_status;
 
@@ -529,7 +530,7 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // The replica is draining its requests, or is shutting down.
 #define RSL_SHUTTING_DOWN 3
 
-// A primary of an earlier bootstrap has been seen.
+// The set is already bootstrapped: this replica has seen a primary from an earlier bootstrap.
 #define RSL_ALREADY_BOOTSTRAPPED 4
 
 // The bootstrap did not produce a primary in time, or cannot succeed.
@@ -656,13 +657,13 @@ rsl_status RSL_CALL rsl_config_defaults(struct rsl_config *config);
 // Errors: RSL_E_IO when the log files cannot be opened: nothing is logged then, but notifications are still delivered.
 rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
 
-// With 1, every log entry of the levels Warning, Error and Alert also goes to the notify function, with its fields as the message,
-// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 turns this off. The setting applies to
-// the whole process, and may be set at any time. Since ABI 1.12.
+// Sets whether log entries of the levels Warning, Error and Alert are also passed to the notify function (1) or not (0), regardless of the
+// log's destination. The entry's fields become the message. The notify function may then run on any thread of the library, and blocks that
+// thread. The setting applies to the whole process, and may be changed at any time. Since ABI 1.12.
 void RSL_CALL rsl_notify_warnings(int32_t yes);
 
-// Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
-// afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
+// Stops logging, and discards all entries until the next rsl_init. If all machines have stopped, it also stops all threads of the library.
+// When called from a log, notify or exit-policy callback, it only logs an error.
 void RSL_CALL rsl_shutdown(void);
 
 // Sets the exit policy, which is asked before the library ends the process; NULL removes it. The struct is copied.
@@ -686,16 +687,17 @@ uint64_t RSL_CALL rsl_checksum(const void *data, size_t len);
 size_t RSL_CALL rsl_last_error(char *buffer,
                                size_t cap);
 
-// Ends the process as a failed assertion of the library does: log entry, notification, a line on standard output, exit
-// policy, exit code 1. For callers that cannot go on, such as a callback that caught an exception. Does not return.
+// Ends the process in the same way as a failed assertion of the library. It writes a log entry, sends a notification, prints a line on
+// standard output, calls the exit policy, and exits with code 1. Use it if the caller cannot continue, for example after a callback has
+// caught an exception. It does not return.
 void RSL_CALL rsl_fatal(const char *what);
 
 // Lets a language binding write an entry to the log. level: 0 Debug, 1 Info, 3 Warning, 4 Error; others are taken as Error.
 rsl_status RSL_CALL rsl_log(int32_t level,
                             const char *title);
 
-// The built-in resolver: keeps a known address, otherwise looks the host name up. RSL_E_NOT_FOUND when there is no
-// address, or no port.
+// Runs the built-in resolver, which looks up the node's host name unless the node already has an address. Returns RSL_E_NOT_FOUND if no
+// address is found, or if the node has no port.
 rsl_status RSL_CALL rsl_resolve_node(struct rsl_node *node);
 
 // Protects all connections from now on: packets, log and checkpoint transfers. Accepts peers whose certificate has one of the two
@@ -709,9 +711,9 @@ rsl_status RSL_CALL rsl_tls_set_thumbprints(const char *a_or_null,
                                             int32_t validate_chain,
                                             int32_t check_revocation);
 
-// Also accepts peers by the subject of their certificate, if one of the listed certificates has issued it. Each parents argument lists
-// thumbprints, separated by semicolons. A subject without such a list is refused. With consider_whitelist, a thumbprint of
-// rsl_tls_set_thumbprints alone is enough, too. The results are those of rsl_tls_set_thumbprints.
+// Accepts peers by the subject and the issuer of their certificate. Each parents argument lists the thumbprints of the allowed issuers,
+// separated by semicolons. A subject without such a list is rejected. If consider_whitelist is set, peers that match
+// rsl_tls_set_thumbprints are accepted too. The result codes are the same as for rsl_tls_set_thumbprints.
 rsl_status RSL_CALL rsl_tls_set_subjects(const char *subject_a_or_null,
                                          const char *parents_a_or_null,
                                          const char *subject_b_or_null,
@@ -722,9 +724,9 @@ rsl_status RSL_CALL rsl_tls_set_subjects(const char *subject_a_or_null,
 // /etc/rsl/certs. RSL_E_TLS when TLS is on and the source has no suitable certificate.
 rsl_status RSL_CALL rsl_tls_set_certificate_source(const char *source);
 
-// Stricter checks of peers, off by default. member_names: the certificate of a member must name it, as the alternative name
-// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. end_refused: changed settings also end the open
-// connections whose peer they would refuse.
+// Enables stricter checks of peers, which are off by default. With member_names, a member's certificate must contain the alternative name
+// URI:rsl:member:ID, so that a stolen certificate cannot impersonate another member. With end_refused, a change of the TLS settings closes
+// the connections whose peers are no longer accepted.
 void RSL_CALL rsl_tls_set_checks(int32_t member_names,
                                  int32_t end_refused);
 
@@ -779,12 +781,12 @@ rsl_status RSL_CALL rsl_machine_replay_to_checkpoint(struct rsl_machine *machine
                                                      uint64_t checkpoint_seq,
                                                      const char *checkpoint_dir);
 
-// 1 while the machine runs: from the end of a successful rsl_machine_initialize until it has ended. 0 once the library
-// ends the process.
+// Returns 1 from the end of a successful rsl_machine_initialize until the machine has stopped. Returns 0 otherwise, and also while the
+// library is ending the process.
 int32_t RSL_CALL rsl_machine_is_running(const struct rsl_machine *machine);
 
-// Adopts a first member set, sends it to the members and waits for the first primary. Waits up to
-// timeout_sec, at least a second; after a timeout the set stays adopted.
+// Adopts the initial member set, sends it to the members, and waits until a primary is elected. The timeout is timeout_sec, but at least
+// one second. The machine keeps the member set even after a timeout.
 //
 // Errors: RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
 rsl_status RSL_CALL rsl_machine_bootstrap(struct rsl_machine *machine,
@@ -806,22 +808,23 @@ rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine,
                                     const char *name,
                                     const char *value);
 
-// Takes the defaults for new services of docs/SETTINGS.md in every later rsl_machine_initialize of this machine. Values of rsl_config
-// that differ from their legacy defaults win, and so do rsl_machine_set and the environment. Only for sets without legacy members.
+// Makes every later rsl_machine_initialize of this machine use the defaults for new services (see docs/SETTINGS.md). They are overridden
+// by rsl_machine_set, by the environment, and by any value in rsl_config that differs from its legacy default. Use this only in sets
+// without legacy members.
 //
-// These defaults change what callbacks must do. Above all, load_state is called again on a state that is in use, and must replace
-// all of it, also without a reader. Each start warns of that until the application sets reload_in_place, to on or off. A ported
-// service calls rsl_machine_use_fast_defaults instead. Since ABI 1.10.
+// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a state that is in use, and
+// must then replace the whole state, even if the reader is NULL. The machine warns about this at each start, until the application sets
+// reload_in_place explicitly. A ported service should call rsl_machine_use_fast_defaults instead. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *machine);
 
-// For a ported service: as rsl_machine_use_new_service_defaults, but takes only the defaults that make writes and fail-overs faster
-// and change no callback's contract. docs/FFI.md lists them. Only for sets without legacy members. A service that builds leases on
-// the election delay sets election_delay by name, which keeps fast_failover off. Since ABI 1.12.
+// Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that speed up writes and fail-overs
+// without changing any callback's contract (see docs/FFI.md). Use it only in sets without legacy members. If the service's own leases
+// depend on the election delay, set election_delay with rsl_machine_set, which keeps fast_failover off. Since ABI 1.12.
 rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 
-// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL returns to a state in memory.
-// All members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
-// transaction, which after_execute ends. Then:
+// Declares that the application persists its own state on disk. This applies to every later rsl_machine_initialize, and a NULL function
+// switches back to a state in memory. All members of a set must use the same mode. The application stores a decree's requests and
+// rsl_machine_current_sequence in one transaction, and commits it in after_execute. The callbacks change as follows:
 //
 // - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
 //   when the state is ahead of the log.
@@ -872,13 +875,14 @@ rsl_status RSL_CALL rsl_machine_fail(struct rsl_machine *machine,
 // callback of this machine, the call acts like rsl_machine_abandon. NULL is allowed.
 void RSL_CALL rsl_machine_destroy(struct rsl_machine *machine);
 
-// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. If the machine is running,
-// it is stopped without ending the process; the call waits up to a second for that. NULL is allowed.
+// Releases a machine without starting any further callback, not even shut_down. Use it when ctx is about to become invalid, as in a
+// destructor. A running machine is stopped without ending the process, and the call waits up to a second for it to stop. NULL is allowed.
 void RSL_CALL rsl_machine_abandon(struct rsl_machine *machine);
 
-// For a callback that cannot continue, such as one that has caught an exception: cancels the rsl_machine_initialize, rsl_machine_replay*,
-// rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases what it
-// holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
+// Cancels the library call that is running the current callback on this thread. Use it in a callback that cannot continue, for example
+// after an exception. It applies to rsl_machine_initialize, rsl_machine_replay*, rsl_machine_copy_state and unloading. The cancelled call
+// runs no further callback of the machine, releases its resources, and returns RSL_E_CALLBACK. A cancelled unload does not end the
+// process. reason may be any value, and is returned by rsl_take_cancel_reason.
 //
 // Errors: RSL_E_STATE when this thread is in no such call, or the call has already been cancelled.
 rsl_status RSL_CALL rsl_cancel_call(void *reason);
@@ -886,8 +890,8 @@ rsl_status RSL_CALL rsl_cancel_call(void *reason);
 // Returns the reason of the last rsl_cancel_call on this thread, and clears it. Returns NULL if there is none.
 void *RSL_CALL rsl_take_cancel_reason(void);
 
-// Sets the exit policy that is asked before the library ends the process for this machine. It overrides the policy of rsl_set_exit_policy,
-// and NULL removes the override. A failed assertion belongs to no machine. The struct is copied.
+// Sets the exit policy for this machine, which the library consults before the machine ends the process. It overrides rsl_set_exit_policy,
+// and NULL removes the override. Failed assertions always use the process-wide policy. The struct is copied.
 rsl_status RSL_CALL rsl_machine_set_exit_policy(struct rsl_machine *machine,
                                                 const struct rsl_exit_policy *policy_or_null);
 
@@ -922,9 +926,9 @@ rsl_status RSL_CALL rsl_machine_forward(struct rsl_machine *machine,
                                         void *cookie,
                                         uint32_t timeout_ms);
 
-// Submits a fast read that needs the state of decree max_seen or later; without a timeout it is refused rather than made
-// to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
-// abort_request.
+// Submits a fast read that needs the state of decree max_seen or later. If that decree is not executed yet and timeout_ms is 0, the read
+// is rejected at once. This function runs no callback, and copies the bytes. After RSL_OK, the cookie comes back in exactly one call of
+// execute_fast_read or abort_request.
 //
 // Errors: RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when the request is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
 // RSL_E_STATE, RSL_E_TOO_LARGE.
@@ -955,8 +959,8 @@ rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine
                                                      const struct rsl_member_view *members,
                                                      void *cookie);
 
-// Copies a checkpoint from a peer that has one at least as new, on a new thread. After RSL_OK there is exactly one
-// state_copied with this cookie.
+// Starts a thread that copies a checkpoint from a peer. The peer's checkpoint must be at least as new as the local one. After RSL_OK,
+// state_copied is called exactly once with this cookie.
 //
 // Errors: RSL_SHUTTING_DOWN, RSL_E_STATE.
 rsl_status RSL_CALL rsl_machine_copy_state(struct rsl_machine *machine,
@@ -982,7 +986,8 @@ rsl_status RSL_CALL rsl_machine_set_vote_payload(struct rsl_machine *machine, ui
 // Sets whether the machine answers messages. This applies only with RSL_CFG_GLOBAL_ACCEPT_FLAG.
 rsl_status RSL_CALL rsl_machine_set_accept_messages(struct rsl_machine *machine, int32_t accept);
 
-// The last executed decree; inside execute_replicated the one being executed. Waits for nothing. 0 before initialize.
+// Returns the last executed decree, or 0 before initialization. Inside execute_replicated, it returns the decree that is being executed.
+// It never blocks.
 uint64_t RSL_CALL rsl_machine_current_sequence(const struct rsl_machine *machine);
 
 // Writes the id of the set to set_id. It is all zeroes before initialize, in a replay, and until the members have agreed on one.
@@ -990,7 +995,7 @@ uint64_t RSL_CALL rsl_machine_current_sequence(const struct rsl_machine *machine
 rsl_status RSL_CALL rsl_machine_get_set_id(const struct rsl_machine *machine,
                                            uint8_t *set_id);
 
-// The last decree known here to be chosen. Waits for nothing. 0 before initialize.
+// Returns the last decree that this machine knows to be committed, or 0 before initialization. It never blocks.
 uint64_t RSL_CALL rsl_machine_highest_passed_sequence(const struct rsl_machine *machine);
 
 // Returns 1 if the machine is a stable primary or a stable secondary. Waits for nothing.
@@ -999,13 +1004,13 @@ int32_t RSL_CALL rsl_machine_is_stable(const struct rsl_machine *machine);
 // Returns 1 if a chosen decree waits for execution or is being executed. Waits for nothing.
 int32_t RSL_CALL rsl_machine_has_pending_execution(const struct rsl_machine *machine);
 
-// The node named in the newest accepted ballot, with its effective learn port. This is only a hint. If the primary is unknown, the node
-// has an empty id.
+// Fills in the node that is probably primary, with its effective learn port. This is only a hint, taken from the newest accepted ballot.
+// If the primary is unknown, the node has an empty id.
 rsl_status RSL_CALL rsl_machine_current_primary(struct rsl_machine *machine,
                                                 struct rsl_node *out);
 
-// The executed configuration and its number; an empty set and 0 before bootstrap. Release the set with
-// rsl_member_set_free.
+// Returns the members and the number of the last executed configuration. Before bootstrap, the set is empty and the number is 0. Release
+// the set with rsl_member_set_free.
 rsl_status RSL_CALL rsl_machine_get_configuration(struct rsl_machine *machine,
                                                   struct rsl_member_set **out,
                                                   uint32_t *number_or_null);
@@ -1020,7 +1025,7 @@ rsl_status RSL_CALL rsl_machine_replicas_health(struct rsl_machine *machine,
                                                 size_t cap,
                                                 size_t *count);
 
-// What a primary knows of one member, itself included.
+// Fills in the health of one member, as the primary sees it. The member may be the primary itself.
 //
 // Errors: RSL_E_NOT_FOUND when the machine is not primary, or does not know the member.
 rsl_status RSL_CALL rsl_machine_replica_health(struct rsl_machine *machine,
@@ -1033,7 +1038,8 @@ rsl_status RSL_CALL rsl_machine_stats(struct rsl_machine *machine, struct rsl_st
 // The state of the machine's consensus. Not part of the legacy API.
 rsl_status RSL_CALL rsl_machine_engine_status(struct rsl_machine *machine, struct rsl_engine_status *out);
 
-// The logs that a restart or a lagging member needs, oldest first. *count always gets their number. Not part of the legacy API.
+// Fills the array with the log files that are still needed for a restart or by a lagging member, oldest first. *count is always set to the
+// number of files. This function is not part of the legacy API.
 //
 // Errors: RSL_E_BUFFER_TOO_SMALL when cap is less than *count.
 rsl_status RSL_CALL rsl_machine_log_files(struct rsl_machine *machine,
@@ -1068,18 +1074,22 @@ size_t RSL_CALL rsl_metrics(char *buffer,
 rsl_status RSL_CALL rsl_metrics_listen(const char *address_or_null,
                                        uint16_t *port_or_null);
 
-// Opens a checkpoint file for reading outside a machine. ERROR_CRC for every file that cannot be opened or is no
-// checkpoint, ERROR_INVALID_PARAMETER for a name over 65534 bytes. Release it with rsl_reader_close.
+// Opens a checkpoint file for reading, without a machine. Release the reader with rsl_reader_close.
+//
+// Errors: ERROR_CRC if the file cannot be opened or is not a checkpoint, ERROR_INVALID_PARAMETER if the path exceeds 65534 bytes.
 rsl_win32 RSL_CALL rsl_reader_open(const char *path,
                                    struct rsl_reader **out);
 
 // Releases a reader that rsl_reader_open made. Never pass a reader from load_state. NULL is allowed.
 void RSL_CALL rsl_reader_close(struct rsl_reader *reader);
 
-// Points *data at the next *got <= want bytes of state, in memory that the caller may change. It returns fewer than want bytes where a
-// block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks: pieces of about 4
-// MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0 and *data untouched. got may be
-// NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
+// Reads up to want bytes of state. Sets *data to a buffer that the caller may modify, and *got to the number of bytes. A read stops at the
+// end of a block or after 4 MiB, so call again for the rest. Pointers into the five most recent blocks stay valid until the reader is
+// released. In a file without blocks, pieces of about 4 MiB count as blocks.
+//
+// got may be NULL. A file without blocks then returns either all want bytes or ERROR_HANDLE_EOF.
+//
+// Errors: ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block. In both cases *got is 0, and *data is unchanged.
 rsl_win32 RSL_CALL rsl_reader_data_pointer(struct rsl_reader *reader,
                                            uint64_t want,
                                            const void **data,
@@ -1102,15 +1112,15 @@ uint64_t RSL_CALL rsl_reader_tell(const struct rsl_reader *reader);
 // The size of the state in bytes.
 uint64_t RSL_CALL rsl_reader_size(const struct rsl_reader *reader);
 
-// The last decree that the reader's state includes. While load_state loads a copied state on disk, rsl_machine_current_sequence
-// returns a different decree. Since ABI 1.10.
+// Returns the last decree that is included in the reader's state. This differs from rsl_machine_current_sequence while load_state is
+// loading a copy of a state on disk. Since ABI 1.10.
 uint64_t RSL_CALL rsl_reader_sequence(const struct rsl_reader *reader);
 
 // The path of the file. The pointer is valid as long as the reader lives.
 const char *RSL_CALL rsl_reader_path(const struct rsl_reader *reader);
 
-// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open. `like` must come from
-// rsl_reader_open. The file becomes a checkpoint only with rsl_writer_finish. Release it with rsl_writer_free.
+// Creates a writer for a new checkpoint at path, and overwrites any existing file. The header is copied from the reader `like`, which must
+// come from rsl_reader_open. The file becomes a valid checkpoint only after rsl_writer_finish. Release the writer with rsl_writer_free.
 //
 // ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
 rsl_win32 RSL_CALL rsl_writer_create_like(struct rsl_reader *like,
@@ -1139,9 +1149,9 @@ rsl_win32 RSL_CALL rsl_writer_finish(struct rsl_writer *writer,
 // NULL is allowed.
 void RSL_CALL rsl_writer_free(struct rsl_writer *writer);
 
-// Writes `<dir>/<last_seq>.codex`, the checkpoint of a replica that has executed last_seq > 0 in the configuration
-// configuration_number. Members are ignored in versions 1 and 2, and may be NULL there. Calls save once, on this thread. The file appears
-// when it is complete.
+// Writes the checkpoint `<dir>/<last_seq>.codex`. last_seq is the last executed decree, and must be above 0. configuration_number is the
+// configuration at that decree. In protocol versions 1 and 2, the members are ignored and may be NULL. The function calls save once, on
+// this thread. The file appears only when it is complete.
 //
 // Errors: RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
 rsl_status RSL_CALL rsl_checkpoint_save(const char *dir,
@@ -1152,23 +1162,24 @@ rsl_status RSL_CALL rsl_checkpoint_save(const char *dir,
                                         rsl_save_fn save,
                                         void *ctx);
 
-// Replaces the members in a checkpoint file; its state stays. version_or_0: 0 keeps the protocol version, which must be at least 3; 3 and
-// 4 set it. The file is replaced only when the new file is complete.
+// Replaces the members in a checkpoint file, and keeps the application's state. Pass 3 or 4 as version_or_0 to set the file's protocol
+// version. Pass 0 to keep the current version, which must be at least 3. The file is replaced only when the new file is complete.
 //
 // Errors: RSL_INVALID_PARAMETER when the members cannot be used in that version, RSL_E_CORRUPT, RSL_E_IO.
 rsl_status RSL_CALL rsl_checkpoint_set_members(const char *path,
                                                int32_t version_or_0,
                                                const struct rsl_member_view *members);
 
-// The members in a checkpoint file, with their cookie. Release the set with rsl_member_set_free.
+// Reads the members and the configuration cookie from a checkpoint file. Release the result with rsl_member_set_free.
 //
 // Errors: RSL_E_CORRUPT, also for a file that is not there; RSL_INVALID_PARAMETER for a checkpoint older than version 3.
 rsl_status RSL_CALL rsl_checkpoint_get_members(const char *path,
                                                struct rsl_member_set **out);
 
-// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at. ERROR_INVALID_PARAMETER
-// for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when the buffer has only the
-// beginning of the path.
+// Copies the path of the highest-numbered checkpoint in dir into buffer. The file's content is not checked.
+//
+// Errors: ERROR_INVALID_PARAMETER for a NULL argument or an empty dir, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND, and
+// ERROR_INSUFFICIENT_BUFFER if the path was truncated.
 rsl_win32 RSL_CALL rsl_checkpoint_latest(const char *dir,
                                          char *buffer,
                                          size_t cap);

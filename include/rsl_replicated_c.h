@@ -29,13 +29,13 @@
 // This member does not lead. The outcome names the leader, if one is known.
 #define RSL_OUTCOME_NOT_LEADER 1
 
-// No leader has taken the command in time, or this member has no state yet.
+// No leader accepted the command before the timeout, or this member has no state yet.
 #define RSL_OUTCOME_NOT_TAKEN 2
 
 // Too many requests wait.
 #define RSL_OUTCOME_BUSY 3
 
-// The command is too large, its key or retention is invalid, or an operator has had it skipped.
+// The command is too large, its idempotency key or retention is invalid, or it was skipped on an operator's order.
 #define RSL_OUTCOME_INVALID 4
 
 // Some member lacks the service version that the command needs, or runs a library release that does not support idempotency keys.
@@ -53,7 +53,7 @@
 // The request was applied before, and its answer cannot be repeated.
 #define RSL_OUTCOME_ANSWER_LOST 9
 
-// The set has forgotten the client. Its next request needs a higher number than the number in the outcome.
+// The set no longer has a record of this client. The client's next request number must exceed the field number of the outcome.
 #define RSL_OUTCOME_FORGOTTEN 10
 
 // The state could not be brought up to date in time.
@@ -106,7 +106,7 @@
 // Level of a log entry: an error that needs an operator.
 #define RSL_ENTRY_ALERT 5
 
-// The set can count on the replica.
+// The replica is healthy and ready.
 #define RSL_HEALTH_READY 0
 
 // The replica waits for something, and a restart would not help.
@@ -124,10 +124,13 @@ typedef struct rsl_output rsl_output;
 // One member of a set.
 typedef struct rsl_replica rsl_replica;
 
-// A test set, whose members run in this process, on loopback and in a temporary directory. They are numbered from 0, and those
-// numbers are their ids. The set's functions block, for a minute at most in each step, and no callback may call them. A function
-// that stops members first waits for all other calls on the set. So if a call can finish only after members are stopped, make it
-// on the handle of a member, not on the set. RSL_E_FAILED means that the test has failed.
+// A set for tests. Its members run in this process, on loopback and in a temporary directory. Their ids are numbers, starting at 0.
+//
+// The functions of the set block for at most a minute per step, and must not be called from callbacks. RSL_E_FAILED means that the test
+// has failed.
+//
+// A function that stops members first waits for all other calls on the set. To avoid a deadlock, use a member's handle for any call that
+// can finish only after members have stopped.
 typedef struct rsl_test_set rsl_test_set;
 
 // The place of a command in the history of a set. It is written DECREE.INDEX.
@@ -158,8 +161,8 @@ typedef struct rsl_command {
   size_t len;
   // The position of the command in the log.
   struct rsl_position position;
-  // The time of the command's batch, in microseconds since 1970. It advances with each command only for an application that
-  // keeps time.
+  // The time of the command's batch, in microseconds since 1970. It advances with each command only if timekeeping is enabled for the
+  // application; see the advance callback.
   uint64_t time_us;
 } rsl_command;
 
@@ -182,7 +185,7 @@ typedef struct rsl_note {
 typedef struct rsl_application {
   // sizeof(rsl_application).
   uint32_t struct_size;
-  // The version of this build of the service. The version of the set rises when all members have a higher one.
+  // The version of this build of the service. The set switches to a higher version once all members support it.
   uint32_t version;
   // Passed to create, log and release.
   void *ctx;
@@ -214,8 +217,8 @@ typedef struct rsl_application {
   void (RSL_CALL *destroy_snapshot)(void *snapshot);
   // Receives the version of the set: after a load, and before each batch of commands.
   int32_t (RSL_CALL *use_version)(void *state, uint32_t version);
-  // Receives the time of the set, which applies to any commands that follow. For a state in memory, time is kept only if this
-  // callback is set.
+  // Receives the time of the set, which applies to the commands that follow. For a state in memory, setting this callback enables
+  // timekeeping.
   int32_t (RSL_CALL *advance)(void *state, uint64_t time_us);
   // Sets *time_us to the time by which the application wants advance to be called next, or leaves it at UINT64_MAX. The library
   // calls this after each batch.
@@ -233,10 +236,11 @@ typedef struct rsl_application {
   int32_t (RSL_CALL *sync)(void *state, const struct rsl_note *notes, size_t count);
   // Writes the value of the stored rsl_note with this key, or nothing if there is no such note. A stored value is never empty.
   int32_t (RSL_CALL *note)(const void *state, uint32_t key, struct rsl_output *into);
-  // An RSL_STATES code. With 0, checkpoints of a state in memory are not verified by loading them. Since ABI 1.15.
+  // An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0 disables that verification for a
+  // state in memory. Since ABI 1.15.
   uint64_t states;
-  // For the state helpers of the C++ and .NET layers: identifies the method by which they compute the digest. Otherwise 0.
-  // Since ABI 1.18.
+  // Identifies the digest algorithm, if a state helper of the C++ or .NET binding computes the digest. Otherwise it is 0. Since ABI
+  // 1.18.
   uint32_t digest_scheme;
   // Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash set. The library
   // then ignores the order when it checks that a repeated request has the same command. JSON commands do not need this.
@@ -334,11 +338,11 @@ typedef struct rsl_outcome {
   const struct rsl_command *commands;
   // The number of commands.
   size_t command_count;
-  // After a read or a stream: the position from which a stream continues.
+  // The position from which to continue streaming commands. It is set after a read or a stream call.
   struct rsl_position position;
   // With RSL_OUTCOME_FORGOTTEN: the number that the client's next request must exceed.
   uint64_t number;
-  // After a failed write or a change of the leader: the member that leads, or an empty text.
+  // The id of the leader, or an empty string. It is set after a failed write or a change of the leader.
   const char *leader;
   // Where clients reach the leader, or an empty text.
   const char *leader_address;
@@ -394,8 +398,8 @@ extern "C" {
 // Records why the callback that is running on this thread has failed. Returns the value that the callback should return.
 int32_t RSL_CALL rsl_callback_failed(const char *why);
 
-// Inside apply: returns 1 if the command needs no check for unknown fields, and otherwise 0. The check is unnecessary if the set
-// has applied the command before, or if the service declares versions. Since ABI 1.15.
+// Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0. The check is unnecessary if
+// the set has applied the command before, or if the service declares versions. Call this only inside apply. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
 
 // Inside apply: fills in the position and the time of the command, and the version of the set. Elsewhere it gives RSL_E_STATE. Since ABI 1.16.
@@ -455,9 +459,9 @@ rsl_status RSL_CALL rsl_replica_write(const struct rsl_replica *replica,
 rsl_status RSL_CALL rsl_replica_get_write_limit(const struct rsl_replica *replica,
                                                 uint64_t *bytes);
 
-// Replicates commands in this order at less cost than separate writes, and completes with their answers. Only a leader takes them, and
-// there is no time limit. They are not a transaction: after RSL_OUTCOME_UNKNOWN any prefix of the commands may be applied.
-// required_version is the highest version that any of them needs. Since ABI 1.16.
+// Replicates several commands in order, and completes with their answers. This is cheaper than separate writes. The call works only at the
+// leader, and has no timeout. It is not atomic: after RSL_OUTCOME_UNKNOWN, any prefix of the commands may be applied. required_version is
+// the highest version that any of the commands needs. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_write_many(const struct rsl_replica *replica,
                                            const struct rsl_slice *commands,
                                            size_t count,
@@ -465,9 +469,8 @@ rsl_status RSL_CALL rsl_replica_write_many(const struct rsl_replica *replica,
                                            rsl_done_fn done,
                                            void *ctx);
 
-// Calls read, once at most, with a state that contains every write that was answered before this call, at any member. The outcome
-// then holds the position at which a stream of the later commands starts. Both callbacks get ctx, and run on the completion
-// thread.
+// Performs a consistent read. The read callback runs at most once, and sees every write that any member acknowledged before this call. The
+// outcome holds the position from which later commands can be streamed. Both callbacks receive ctx, and run on the completion thread.
 rsl_status RSL_CALL rsl_replica_read(const struct rsl_replica *replica,
                                      rsl_read_fn read,
                                      rsl_done_fn done,
@@ -487,8 +490,10 @@ rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica,
                                            rsl_read_fn read,
                                            void *ctx);
 
-// Completes when the set works and this member is up to date, or the replica has ended.
-rsl_status RSL_CALL rsl_replica_ready(const struct rsl_replica *replica, rsl_done_fn done, void *ctx);
+// Completes when the set is available and this member is up to date. It also completes if the replica stops first.
+rsl_status RSL_CALL rsl_replica_ready(const struct rsl_replica *replica,
+                                      rsl_done_fn done,
+                                      void *ctx);
 
 // Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and the reason if it cannot
 // continue. A service should then stop it and exit with an error, so that it is started again.
@@ -496,19 +501,18 @@ rsl_status RSL_CALL rsl_replica_ended(const struct rsl_replica *replica,
                                       rsl_done_fn done,
                                       void *ctx);
 
-// Reads the applied commands that start at a position. The outcome holds the commands, their answers, and the next position. If
-// no command arrives within timeout_ms, the outcome holds no commands. A member keeps only the newest of the commands that it has
-// applied since it loaded its state; see the setting stream_memory. A member that has not been current for read_timeout gives
-// RSL_OUTCOME_TIMED_OUT.
+// Reads applied commands, starting at the given position. The outcome holds the commands, their answers, and the next position. It holds
+// no commands if none arrives within timeout_ms. A member buffers only recent commands, and none from before it loaded its state; see the
+// setting stream_memory. The outcome is RSL_OUTCOME_TIMED_OUT if the member has been out of date for read_timeout.
 rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
                                      const struct rsl_position *from,
                                      uint32_t timeout_ms,
                                      rsl_done_fn done,
                                      void *ctx);
 
-// Like rsl_replica_next, but falls back to rsl_replica_read in three cases: no position is given, this member no longer has the
-// command at the position, or the position is from before a recovery or a restore. Give the position of each outcome to the next
-// call, at any member. The index of such a position also identifies the history of the set. Since ABI 1.16.
+// Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume. That happens if the position is
+// NULL, is no longer buffered by this member, or predates a recovery or a restore. Pass the position from each outcome to the next call,
+// at any member. The field index of that position also identifies the set's history. Since ABI 1.16.
 rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           const struct rsl_position *from_or_null,
                                           uint32_t timeout_ms,
@@ -530,9 +534,9 @@ rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *repli
                                                  rsl_done_fn done,
                                                  void *ctx);
 
-// Returns the number of this thread's last call that took an rsl_done_fn, for use with rsl_cancel_wait. These calls have a number:
-// rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. All others have an effect that cannot be
-// taken back, and give 0. Since ABI 1.17.
+// Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with rsl_cancel_wait. The cancellable calls
+// are rsl_replica_read, _next, _subscribe, _leader_changed, _progress_changed, _ready and _ended. After any other asynchronous call the
+// result is 0, because its effect cannot be undone. Since ABI 1.17.
 uint64_t RSL_CALL rsl_last_wait(void);
 
 // Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback is still called once,
@@ -595,9 +599,9 @@ rsl_status RSL_CALL rsl_replica_backup(const struct rsl_replica *replica,
                                        rsl_done_fn done,
                                        void *ctx);
 
-// Makes the directory of a member of a new set from a backup, and blocks meanwhile. The settings are those with which the member then
-// starts. Every member is made from the same backup. If restore names logs, the call sets cut to the first position that is left out,
-// which has to be the same for all members.
+// Restores a backup into the directory of one member of a new set, and blocks until that is done. Pass the settings with which the member
+// will start. All members must be restored from the same backup. If restore->logs is set, cut receives the first position that was not
+// restored, which must be the same for all members.
 rsl_status RSL_CALL rsl_replica_restore(const struct rsl_restore *restore,
                                         const struct rsl_setting *settings,
                                         size_t count,
@@ -645,8 +649,8 @@ rsl_status RSL_CALL rsl_test_set_partition(const struct rsl_test_set *set,
                                            const uint32_t *members,
                                            size_t count);
 
-// Waits until all running members that are not cut off are up to date, and fails unless view writes the same text for each. It calls view
-// on this thread.
+// Checks that all running members have the same state, except those that are cut off. It waits until the members are up to date, calls
+// view for each of them on this thread, and fails if the texts differ.
 rsl_status RSL_CALL rsl_test_set_same_state(const struct rsl_test_set *set,
                                             rsl_view_fn view,
                                             void *ctx);
@@ -661,8 +665,8 @@ rsl_status RSL_CALL rsl_test_set_shake(const struct rsl_test_set *set,
                                        rsl_view_fn view,
                                        void *ctx);
 
-// Writes a file for rsl_test_set_check_history, to be kept with the tests: about 70 commands after the present state, with their
-// answers, digests and some checkpoints. It calls draw on this thread. Since ABI 1.15.
+// Records a history file for rsl_test_set_check_history. Keep the file with your tests. It holds about 70 commands that start from the
+// current state, with their answers, digests and some checkpoints. The function calls draw on this thread. Since ABI 1.15.
 rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
                                                 const char *file,
                                                 uint64_t seed,
