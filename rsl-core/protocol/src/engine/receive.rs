@@ -57,6 +57,10 @@ impl Engine {
             }
         }
         self.admission.note_caller(&self.cx, &from, message.header());
+        // A plain status does not count: a member that has stopped for a difference sends that too, and lets nobody copy from it.
+        if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
+            self.admission.note_later_configuration(&self.cx, message.header());
+        }
         if let Named::InquiryResponse(response) = &message {
             self.lagging.on_response(&self.cx, &from, response);
         }

@@ -73,6 +73,8 @@ struct Loss {
     founding: Founding,
     /// The highest configuration number that this replica has heard of. It is stored in `promise.dat`.
     heard_of: u32,
+    /// When a replica of a later configuration last answered or invited this one, measured on the `waited` clock.
+    later_heard_at: Option<Duration>,
     /// The configuration that the answers are about.
     configuration: u32,
     /// How long this replica has listened for other replicas in `configuration`.
@@ -128,6 +130,7 @@ impl Loss {
             waited: Duration::ZERO,
             listened_at: None,
             heard_of: mark.and_then(Promise::lost_in).unwrap_or(0),
+            later_heard_at: None,
             answers: BTreeMap::new(),
             primary: None,
             primary_at: Duration::ZERO,
@@ -370,11 +373,22 @@ impl Admission {
         }
     }
 
+    /// Records that the sender of an answer or an invitation is running, if it is ahead in a later configuration. Such a replica never
+    /// appears among the answers, and would otherwise pass for a silent one.
+    pub(in crate::engine) fn note_later_configuration(&mut self, cx: &Context, header: &Header) {
+        let is_ahead =
+            header.configuration > cx.configuration.number && header.decree >= cx.accepted.decree();
+        if let Some(loss) = self.loss.as_mut().filter(|_| is_ahead) {
+            loss.later_heard_at = Some(loss.waited);
+        }
+    }
+
     /// Forgets the answers so far, if the configuration has changed.
     pub(in crate::engine) fn forget_answers(&mut self, cx: &Context) {
         let number = cx.configuration.number;
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
+            loss.later_heard_at = None;
             loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
             (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
             loss.configuration = number;

@@ -239,6 +239,22 @@ fn every_majority_needs_a_sound_member() {
     }
 }
 
+/// A vouch gives up only what no running member has, even if the members have changed and no transfer succeeds [HARD-395].
+#[test]
+fn a_vouched_replica_waits_for_a_running_member_of_a_later_configuration() {
+    let mut member = replica(1, empty(&configuration(1..=3)));
+    member.queued.push(Event::Vouched);
+    for _ in 0..20 {
+        let mut later = answer_of(&member, 2, at(9, 3, 2), None);
+        later.header.configuration = 2;
+        member.receive(2, Message::StatusResponse(later));
+        member.wait(SECOND);
+        assert_eq!(member.engine.waits_for(), Some(Wait::Learning));
+    }
+    member.wait(10 * SECOND);
+    assert_eq!(member.engine.waits_for(), None, "member 2 has fallen silent");
+}
+
 /// A primary may get a vote chosen after a sound member has answered, and then lose its disk [HARD-395].
 #[test]
 fn sound_members_answer_again_after_another_loss() {

@@ -255,7 +255,8 @@ impl Loss {
             let is_fresh =
                 |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.asked);
             let has_asked = cx.peers.keys().all(is_fresh) || self.is_gone(cx, vouched.waited);
-            let is_done = has_asked && has_listened && !circumstances.is_learning;
+            let is_behind = self.later_heard_at.is_some_and(|at| !self.is_gone(cx, at));
+            let is_done = has_asked && has_listened && !is_behind && !circumstances.is_learning;
             return is_done.then_some(RareBranch::Vouched).ok_or(Wait::Learning);
         }
         if self.is_short(cx) {
