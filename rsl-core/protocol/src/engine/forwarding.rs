@@ -450,7 +450,8 @@ impl Forwarder {
         }
         let of_others = requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER);
         self.note_occurrences(decree, of_others.map(|(request, _)| *request));
-        if cx.role != Role::Primary && is_proposal {
+        // A fetched vote counts too, because in an idle set no further vote follows it.
+        if cx.role != Role::Primary && term == self.term {
             self.give_up_unplaced();
         }
         if tokens.iter().all(|token| *token == RequestToken::OTHER) {

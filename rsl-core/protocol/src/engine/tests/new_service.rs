@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::harness::*;
 
-use crate::engine::{Command, Event, Fate, Parameters, RequestToken, Write};
-use crate::wire::Message;
+use crate::engine::{Apply, Command, Event, Fate, Parameters, RequestToken, Write};
+use crate::wire::{Kind, Message};
 
 const SECOND: Duration = Duration::from_secs(1);
 const DELAY: Duration = Duration::from_millis(700);
@@ -243,4 +243,27 @@ fn a_resent_vote_comes_with_the_places_of_its_batches() {
     forward(&mut cluster, member, 2, "second");
     cluster.run(5 * SECOND);
     assert_eq!(cluster.replicas[&member].ended(), [(1, None), (2, None)]);
+}
+
+/// The primary has confirmed the batch, so the member never sends it again [V7-37].
+#[test]
+fn a_batch_without_a_place_ends_when_its_vote_is_fetched() {
+    let (mut cluster, primary) = fast(None);
+    let member = others(primary)[0];
+    let confirmation = |cluster: &Cluster| {
+        let mut sent = cluster.replicas[&primary].sent.iter().map(|(_, message)| message);
+        sent.find(|message| message.kind() == Kind::ForwardRepeated).cloned()
+    };
+    forward(&mut cluster, member, 1, vec![7; 64 << 10]);
+    cluster.run_until(DELAY / 4, |cluster| confirmation(cluster).is_some());
+    let message = confirmation(&cluster).unwrap();
+    cluster.replicas.get_mut(&member).unwrap().receive(primary, message);
+    cluster.cut = vec![member];
+    cluster.run(5 * SECOND);
+    cluster.cut.clear();
+    let has_request =
+        |apply: &Apply| matches!(apply, Apply::Execute { vote, .. } if vote.request_count() > 0);
+    cluster.run_until(40 * SECOND, |cluster| cluster.replicas[&member].applied.iter().any(has_request));
+    let returned = &cluster.replicas[&member].output.returned;
+    assert!(matches!(&returned[..], [(Write { token: RequestToken(1), .. }, Fate::Unknown)]));
 }
