@@ -55,7 +55,8 @@ impl Shutdown {
             let waits = leads && elapsed < at + SUCCESSOR_TIMEOUT;
             return if waits { ShutdownStep::Wait } else { ShutdownStep::Unload };
         }
-        if has_open_writes && leader.is_some() && elapsed < ANSWER_TIMEOUT {
+        // The member also waits while it knows no leader, because even a planned handover has such a moment.
+        if has_open_writes && elapsed < ANSWER_TIMEOUT {
             ShutdownStep::Wait
         } else if leads && self.has_other_voters {
             self.relinquished_at = Some(elapsed);
@@ -149,8 +150,17 @@ mod tests {
         let [own, other] = members();
         assert_eq!(Shutdown::new(own, true).step(ms(0), Some(other), true), Wait);
         assert_eq!(Shutdown::new(own, true).step(ms(0), Some(other), false), Unload);
-        assert_eq!(Shutdown::new(own, true).step(ms(0), None, true), Unload, "nobody would answer");
+        assert_eq!(Shutdown::new(own, true).step(ms(0), None, false), Unload);
         assert_eq!(Shutdown::new(own, false).step(ms(0), Some(own), false), Unload, "nobody could take over");
+    }
+
+    #[test]
+    fn a_shutdown_waits_for_its_writes_through_an_election() {
+        let [own, _] = members();
+        let mut shutdown = Shutdown::new(own, true);
+        assert_eq!(shutdown.step(ms(0), None, true), Wait);
+        assert_eq!(shutdown.step(ms(50), Some(own), false), Relinquish);
+        assert_eq!(Shutdown::new(own, true).step(ms(3000), None, true), Unload);
     }
 
     #[test]
