@@ -29,6 +29,8 @@ use crate::types::{Decree, MemberId, MemberSet};
 
 /// The pause between two steps of a shutdown.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The pause between two reads of `ready`. A read fails without waiting if the member's state contradicts the log.
+const READY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The member that leads the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -419,6 +421,7 @@ impl<A: Replicable> Replicated<A> {
                 Err(ReadError::TimedOut) => {}
                 result => return result,
             }
+            before(Instant::now() + READY_RETRY_INTERVAL, std::future::pending::<()>()).await;
         }
     }
 

@@ -88,6 +88,22 @@ async fn a_start_that_is_given_up_leaves_no_replica() {
     until(|| Arc::strong_count(&alive) == 1).await;
 }
 
+#[tokio::test]
+async fn ready_pauses_between_reads_that_fail_at_once() {
+    let place = Place::new();
+    let settings = Settings::new(&place.0, "1", &members(3)).unwrap().read_timeout(Duration::ZERO);
+    let member = Replicated::start(settings, Texts::default).await.unwrap();
+    let mut ready = Box::pin(member.ready());
+    let mut polls = 0;
+    let counted = std::future::poll_fn(|context| {
+        polls += 1;
+        ready.as_mut().poll(context)
+    });
+    tokio::time::timeout(Duration::from_millis(500), counted).await.unwrap_err();
+    assert!(polls < 30, "{polls} polls");
+    member.shutdown().await;
+}
+
 /// It would take all memory to encode.
 struct Endless;
 
