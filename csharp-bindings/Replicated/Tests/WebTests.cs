@@ -67,8 +67,13 @@ static class WebTests
         await Fails(Failure.NotTaken, async () => await slow.WriteAsync(1, new WriteOptions { Timeout = TimeSpan.FromMilliseconds(10) }));
 
         (Task<long> write, Task<int> read) = (slow.WriteAsync(1).AsTask(), slow.ReadAsync(_ => 5));
+        Task<long> patient = slow.WriteAsync(1, new WriteOptions { Timeout = TimeSpan.MaxValue }).AsTask();
+        Task atLeader = slow.WriteAsync(1, new WriteOptions { AtLeader = true }).AsTask();
         mayLoad.Set();
         await start;
+        Check(await patient > 0);
+        await atLeader.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        Check(atLeader.Exception?.InnerException is null or ReplicatedException { Failure: Failure.NotLeader });
         Check(await write > 0 && await read == 5 && Applying.Current is null);
         Contains("rsl_replica_info", await client.GetStringAsync($"{url}/metrics"));
         Task<int> updates = slow.SubscribeAsync((Slow _) => 0).CountAsync().AsTask();

@@ -201,9 +201,14 @@ file static class Later
     {
         options = options with { Key = options.Key is IdempotencyKey key ? key with { Bytes = key.Bytes.ToArray() } : null };
         (TimeSpan timeout, long begun) = (options.Timeout ?? TimeSpan.FromSeconds(30), System.Diagnostics.Stopwatch.GetTimestamp());
-        await start.WaitAsync(timeout, token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        // WaitAsync refuses a longer time.
+        TimeSpan longest = TimeSpan.FromMilliseconds(uint.MaxValue - 1L);
+        await start.WaitAsync(timeout < longest ? timeout : longest, token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         TimeSpan left = timeout - System.Diagnostics.Stopwatch.GetElapsedTime(begun);
-        options = timeout > TimeSpan.Zero ? options with { Timeout = left > TimeSpan.Zero ? left : TimeSpan.Zero } : options;
+        if (timeout > TimeSpan.Zero && !options.AtLeader)
+        {
+            options = options with { Timeout = left > TimeSpan.Zero ? left : TimeSpan.Zero };
+        }
         return token.IsCancellationRequested ? throw new WriteCanceledException(isNotExecuted: true, token)
             : !start.IsCompleted ? throw Errors.OfWrite(Failure.NotTaken, isNotExecuted: true, "The member still loads its state.")
             : await WriteCall<TCommand, TAnswer>.Start(replica, command, options, token).ConfigureAwait(false);
