@@ -509,7 +509,9 @@ impl SetIdentity {
     /// they know version 7. `links` are the connections to them.
     #[must_use]
     pub fn may_pipeline(&self, links: &[PeerLink]) -> bool {
-        self.all_have(Announcement::LINKS) && links.iter().all(|link| link.connected)
+        // An announcement from a closed connection does not count, because the member may have returned to the legacy library since.
+        let is_present = |link: &PeerLink| link.connected && self.sender_filter.is_connected(link.member);
+        self.all_have(Announcement::LINKS) && links.iter().all(is_present)
     }
 
     /// Whether the member belongs to this set as far as this replica knows, so that its checkpoints can be

@@ -262,6 +262,13 @@ impl SenderFilter {
         self.connections.contains_key(&connection)
     }
 
+    /// Whether the last known process of `member` has announced itself on a connection that is still open.
+    pub(super) fn is_connected(&self, member: MemberId) -> bool {
+        let Some(known) = self.member(member).flatten() else { return false };
+        let mut callers = self.connections.values().flatten();
+        callers.any(|caller| caller.member == member && caller.incarnation == known.incarnation)
+    }
+
     /// The last process that sent messages as `member`. `None` if there was no such process, and `Some(None)` if it sent no announcement.
     pub(super) fn member(&self, member: MemberId) -> Option<Option<&Caller>> {
         self.members.get(&member).map(Option::as_ref)

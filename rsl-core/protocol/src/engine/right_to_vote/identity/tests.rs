@@ -461,6 +461,28 @@ fn what_a_connection_has_stated_lasts_as_long_as_the_connection() {
     assert_eq!(own.connections().collect::<Vec<_>>(), [healthy.connection]);
 }
 
+/// A legacy program may accept the next connection, and pipelining cannot be undone [V7-2].
+#[test]
+fn pipelining_needs_an_announcement_on_an_open_connection() {
+    let mut own = machine(1, settled(1), &[1, 2]);
+    let links = [PeerLink {
+        ip: Ipv4Addr::LOCALHOST,
+        learn_port: 0,
+        member: id(2),
+        connected: true,
+        unsent: 0,
+        last_send: None,
+    }];
+    let message = answer(2, 1, Ballot::EMPTY, Role::Secondary);
+    for run in [1, 2] {
+        let from = origin(run, Direction::Outbound, 2);
+        assert!(own.admits(Instant(0), FOLLOWS, &from, &message, Some(&announcement(2, run, settled(1)))));
+        assert!(own.may_pipeline(&links));
+        own.forget_connection(from.connection);
+        assert!(!own.may_pipeline(&links));
+    }
+}
+
 /// A directory without an identity must not give its set a new one because the caller that has one hangs up [V7-45].
 #[test]
 fn the_identity_of_a_caller_outlasts_its_connection() {
