@@ -124,6 +124,8 @@ impl Takeover {
         record.is_provisional |= self == Takeover::Legacy;
         if self == Takeover::OtherCheckpoint {
             record.past.history.clear();
+            // The other members may have returned to the legacy library too.
+            record.past.releases.clear();
         }
         if self.voids_progress() {
             // Keep the highest ballot. If the replica crashes before it deletes the progress file, it needs that ballot to detect the

@@ -4,7 +4,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::*;
-use crate::format::{Identity, Lineage, MemberRecord, PROGRESS_FILE, Progress, Promise, TEMP_DIRECTORY};
+use crate::format::{
+    Identity, Lineage, MemberRecord, PROGRESS_FILE, Past, Progress, Promise, TEMP_DIRECTORY,
+};
 use crate::types::{DirectoryId, SetId};
 
 const SET: SetId = SetId::from_bytes([2; 16]).unwrap();
@@ -176,6 +178,7 @@ fn beside_legacy_members_the_hashes_are_bound_to_their_checkpoint() {
         save_state(b"first");
         let mut record = read_record(&disk, &root()).unwrap().unwrap();
         (record.is_provisional, record.past.history) = (is_provisional, vec![(Decree(0), 0), (Decree(7), 5)]);
+        record.past.releases = vec![Past::release(member("2"), 3)];
         record.checkpoint =
             crate::checkpoint_fingerprint(&disk, &root(), is_provisional.then_some(Decree(7)));
         directory.write_record(&record).unwrap();
@@ -186,6 +189,7 @@ fn beside_legacy_members_the_hashes_are_bound_to_their_checkpoint() {
         assert_eq!(directory.take_over().unwrap() == [Takeover::OtherCheckpoint], is_provisional);
         let now = read_record(&disk, &root()).unwrap().unwrap();
         assert_eq!([now.past.history.is_empty(), now.members.is_empty()], [is_provisional; 2]);
+        assert_eq!(now.past.features_of(member("2")).is_none(), is_provisional);
         assert_eq!((directory.take_over().unwrap(), directory.progress().unwrap()), (vec![], progress(9)));
     }
 }
