@@ -20,11 +20,14 @@ struct Build {
     version: u32,
     /// What it adds to a rare command.
     mistake: u64,
+    digest_time: Duration,
 }
 
-const OLD: Build = Build { version: 1, mistake: 0 };
-const NEW: Build = Build { version: 2, mistake: 0 };
-const WRONG: Build = Build { version: 2, mistake: 1000 };
+const OLD: Build = Build { version: 1, mistake: 0, digest_time: Duration::ZERO };
+const NEW: Build = Build { version: 2, ..OLD };
+const WRONG: Build = Build { mistake: 1000, ..NEW };
+/// Its digest is too slow for the check of a store at the start.
+const SLOW: Build = Build { digest_time: Duration::from_millis(300), ..NEW };
 
 /// A sum, which version 2 saves in a form that version 1 reads as 0.
 struct Sum(u64, Build);
@@ -58,6 +61,7 @@ impl Application for Sum {
 
 impl StateDigest for Sum {
     fn digest(&self) -> StoreResult<u64> {
+        std::thread::sleep(self.1.digest_time);
         Ok(self.0)
     }
 }
@@ -303,7 +307,7 @@ async fn an_outdated_member_stops_alone_and_keeps_its_vote() {
 /// The result of a command depends on something that has changed since, and the service declares no versions [V7-58].
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_helps_when_all_members_contradict_the_log() {
-    let day = |mistake| Build { version: 0, mistake };
+    let day = |mistake| Build { version: 0, mistake, ..OLD };
     let mut set = InMemory::start(3, day(1)).await;
     set.write(0, RARE).await;
     let decree = set.at(0).read_with_decree(|_| ()).await.unwrap().0;
@@ -352,6 +356,20 @@ async fn stores_that_a_withdrawn_build_has_spoiled_do_not_outvote_the_sound_one(
     assert_eq!(rollout.set.member(0).read(|stored| stored.0.0.0).await, Ok(RARE + 1));
     choose(&[0, 1, 2].map(|member| rollout.set.member(member)), |stored| stored.0.0.0, RARE + 1).await;
     rollout.until_ready(&[0, 1, 2]).await;
+}
+
+/// [V7-58]
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_store_is_ready_only_when_it_has_matched_a_digest() {
+    let mut rollout = stores(3).await;
+    for member in [1, 2] {
+        let before = rollout.set.member(member).read_with_decree(|_| ()).await.unwrap().0;
+        rollout.set.write(&5).await;
+        rollout.set.member(member).read(|_| ()).await.unwrap();
+        rollout.install(member, SLOW).await;
+        rollout.until_ready(&[member]).await;
+        assert!(findings(rollout.set.member(member)).service.unwrap().reproduced > Some(before));
+    }
 }
 
 /// [V7-58]

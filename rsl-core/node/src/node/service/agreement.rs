@@ -91,7 +91,7 @@ impl Service {
             && self.served_at.is_some_and(|at| now.since(at) >= FIRST_AGREEMENT_TIMEOUT);
         let cannot_agree = is_first_needed || self.connected.iter().any(gives_none);
         shared.cannot_agree.store(cannot_agree, Ordering::Relaxed);
-        self.is_unconfirmed = !is_given && reproduced.is_some() && !cannot_agree && !cx.state.stored.is_on();
+        self.is_unconfirmed = !is_given && reproduced.is_some() && !cannot_agree;
     }
 
     /// Returns a message for the operator while this upgraded member has yet to match an agreed digest. A rolling upgrade must wait for
