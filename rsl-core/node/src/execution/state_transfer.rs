@@ -187,6 +187,9 @@ impl<'a> Executor<'a> {
             Request::CopyWithin { set, .. } if *self.state.set_identity.lock() != Some(*set) => {
                 "it belongs to another set"
             }
+            _ if self.state.service.withholds_state.load(Ordering::Relaxed) => {
+                "its store has not matched a digest since a newer build changed it"
+            }
             _ => return None,
         };
         Some(Answer::Failed(why.to_owned()))

@@ -158,6 +158,9 @@ pub struct ServiceState {
     readable_through: AtomicU64,
     /// As primary, this member saves checkpoints itself, because it cannot use the other members' checkpoints.
     pub(crate) saves_itself: AtomicBool,
+    /// A newer build has changed this store since it last matched a digest, and another voter can supply a state instead. A copy would
+    /// pass for the work of the earlier build, and could outvote that voter [V7-63].
+    pub(crate) withholds_state: AtomicBool,
     /// The error from saving or verifying this member's last checkpoint.
     pub(crate) failed_save: Mutex<Option<String>>,
     /// Set if saving has failed at every peer from which the primary could copy a checkpoint.

@@ -10,7 +10,7 @@ use super::*;
 use crate::net::tls::fixture::Place;
 use crate::node::Order;
 use crate::replica::shared::LoopMessage;
-use crate::wire::admin::Findings;
+use crate::wire::admin::{self, Findings};
 
 /// The command that a build may get wrong.
 const RARE: u64 = 13;
@@ -370,6 +370,34 @@ async fn an_upgraded_store_is_ready_only_when_it_has_matched_a_digest() {
         rollout.until_ready(&[member]).await;
         assert!(findings(rollout.set.member(member)).service.unwrap().reproduced > Some(before));
     }
+}
+
+/// [V7-63]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_was_rolled_back_is_copied_only_if_it_is_checked_or_the_only_source() {
+    let is_withheld = |rollout: &Stores| {
+        let (member, request) = (rollout.set.member(1), admin::Request::State(crate::types::Decree::ZERO));
+        let shared = member.0.replica.run();
+        shared.executor(&*member.0.machine).refuse_member(&request).is_some()
+    };
+    let mut rollout = stores(4).await;
+    rollout.install(1, SLOW).await;
+    rollout.until_ready(&[0, 1, 2, 3]).await;
+    rollout.set.stop(3).await;
+    rollout.set.write(&5).await;
+    rollout.set.member(1).read(|_| ()).await.unwrap();
+    // Two of four members agree on no digest.
+    rollout.set.stop(2).await;
+    rollout.install(1, OLD).await;
+    until(|| is_withheld(&rollout)).await;
+    rollout.set.stop(0).await;
+    until(|| !is_withheld(&rollout)).await;
+    rollout.install(0, OLD).await;
+    until(|| is_withheld(&rollout)).await;
+    for member in [2, 3] {
+        rollout.install(member, OLD).await;
+    }
+    until(|| !is_withheld(&rollout)).await;
 }
 
 /// [V7-58]
