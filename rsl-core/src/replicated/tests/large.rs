@@ -16,6 +16,7 @@ use crate::types::{self, Decree, SetId};
 struct Slow {
     sum: AtomicU64,
     digests: AtomicU32,
+    fails: AtomicBool,
     /// Each version has its own kind of digest.
     version: u32,
 }
@@ -54,6 +55,9 @@ impl StateDigest for Slow {
     fn digest(&self) -> StoreResult<u64> {
         std::thread::sleep(Duration::from_millis(200));
         self.digests.fetch_add(1, Ordering::SeqCst);
+        if self.fails.load(Ordering::SeqCst) {
+            return Err("out of memory".into());
+        }
         Ok(self.sum.load(Ordering::SeqCst))
     }
 }
@@ -77,6 +81,30 @@ async fn a_leader_takes_a_slow_digest_only_if_the_others_need_it() {
     assert_eq!(digests_at_checkpoint(&set).await, confirmed);
     set.stop((leader + 1) % 3).await;
     assert!(digests_at_checkpoint(&set).await > confirmed);
+}
+
+/// Beside a member without a digest, the others publish their checkpoints unchecked [V7-65].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_digest_has_failed_takes_the_next_one() {
+    let (mut set, leader) = with_wrong_leader(Slow::default).await;
+    set.member(leader).read_local(|slow| {
+        slow.sum.fetch_sub(1000, Ordering::SeqCst);
+        slow.fails.store(true, Ordering::SeqCst);
+    });
+    let has_digest = |set: &TestSet<Slow>| {
+        findings(set.member(leader)).service.is_some_and(|report| report.reproduced.is_some())
+    };
+    set.stop((leader + 1) % 3).await;
+    set.write(&1).await;
+    set.member(leader).checkpoint().await.unwrap();
+    set.restart((leader + 1) % 3).await;
+    set.member((leader + 1) % 3).ready().await.unwrap();
+    set.member(leader).checkpoint().await.unwrap();
+    assert!(!has_digest(&set));
+    set.member(leader).read_local(|slow| slow.fails.store(false, Ordering::SeqCst));
+    set.write(&1).await;
+    set.member(leader).checkpoint().await.unwrap();
+    until(|| has_digest(&set)).await;
 }
 
 /// A set of three, and its leader. The leader's sum is too high by 1,000, and it has left the last digest to the others.

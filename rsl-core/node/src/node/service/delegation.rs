@@ -83,6 +83,7 @@ impl Service {
             || cx.members.voters().filter_map(|node| self.state_of(node.id)).any(|state| state.is_chosen);
         let is_in_doubt = self.is_unconfirmed
             || applied.left_out.is_some()
+            || applied.lacks_digest
             || agreement.is_disputed()
             || agreement.verdict().is_some()
             || self.comparison.has_differences();
