@@ -41,11 +41,12 @@ fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
 /// demotions and removals.
 pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     let Lists { present, before, .. } = lists;
-    // A secondary that moves does not count as working, because its acknowledgements came from its old address.
+    // A member that moves does not count as working, because the others may not reach its new address. A sole voter needs no others.
+    let is_sole_voter = |member: MemberId| present.voters().all(|node| node.id == member);
     let works = |set: &MemberSet, member| {
         let stays =
             present.get(member).zip(set.get(member)).is_some_and(|(old, new)| is_same_place(old, new));
-        (facts.follows)(member) && (stays || member == facts.primary)
+        (facts.follows)(member) && (stays || is_sole_voter(member))
     };
     let change = |next: MemberSet| match obstacle(present, &next, &|member| works(&next, member), facts) {
         Some(obstacle) => Step::Wait(obstacle),

@@ -132,6 +132,13 @@ fn a_move_comes_first() {
 }
 
 #[test]
+fn a_primary_moves_only_if_the_others_are_a_majority() {
+    assert_eq!(step("1 2 3", "1m 2m 3m", ["", "", "", ""]), change("1m 2 3"));
+    assert_eq!(step("1 2 3", "1m 2m 3", ["", "", "", ""]), change("1m 2 3"));
+    assert_eq!(step("1 2 3m", "1m 2 3m", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("1 3"))));
+}
+
+#[test]
 fn an_edit_does_no_more_than_it_says() {
     let (three, four) = (node("3").id, node("4").id);
     for edit in [Edit::Remove(four), Edit::Demote(four), Edit::Add(node("4n"))] {
