@@ -344,3 +344,25 @@ fn the_host_name_of_a_new_member_leaves_room_for_the_mark_of_a_non_voter() {
         assert_has(&rsl(&["member", "add", text(&set.path("101")), &new]).unwrap_err(), why);
     }
 }
+
+/// [V7-56]
+#[test]
+fn a_primary_does_not_leave_the_set_to_a_member_that_hangs() {
+    let mut set = Set::with(2, &["--admin", "socket"]);
+    let primary = set.write();
+    let named = set.dir(primary);
+    let id = set.members[primary].id.clone();
+    let list = || rsl(&["member", "list", text(&named), "--json"]).unwrap();
+    set.ask(1 - primary, "exec-delay 600000");
+    set.until("the secondary lags", |set| {
+        set.ask(primary, "replicate 11");
+        list().contains("its execution lags")
+    });
+    set.until("the removal waits", |_| {
+        let why = rsl(&["member", "remove", text(&named), &id, "--timeout", "2s"]).unwrap_err();
+        why.contains("rsl member cancel")
+    });
+    set.until("the primary still leads", |_| {
+        serde_json::from_str::<Value>(&list()).unwrap()["primary"] == id
+    });
+}

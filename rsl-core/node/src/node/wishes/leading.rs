@@ -128,7 +128,6 @@ impl Leading {
         };
         let is_forced = offer.is_some_and(|offer| offer.is_forced);
         let handed_over = self.handed_over.filter(|(last, _)| *last == term).map(|(_, at)| at);
-        let saves_in_turn = cx.settings.engine.saves_in_turn;
         let facts = Facts {
             primary: own,
             has_checkpoint: cx.files.current_checkpoint().is_some(),
@@ -137,9 +136,7 @@ impl Leading {
             follows: &|member| follows(member) || (is_forced && votes(&lists.present, member)),
             hears: &|member, other| is_forced || hears(member, other),
             is_ready: &|member| poll.is_ready(member),
-            is_busy: &|member| {
-                !saves_in_turn && notes.of(now, member, lists.number).is_some_and(|note| !note.is_ready)
-            },
+            is_busy: &|member| notes.of(now, member, lists.number).is_some_and(|note| !note.is_ready),
             is_early: &|member| has(member, Announcement::OPERATIONS) == Some(false),
             takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
         };

@@ -18,7 +18,7 @@ pub(super) struct Facts<'a> {
     pub(super) hears: &'a dyn Fn(MemberId, MemberId) -> bool,
     /// The member may vote, and has applied nearly everything.
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
-    /// Returns whether a member has reported that it is not ready. Always false if the members take turns to save checkpoints.
+    /// Returns whether a member has reported that it is not ready.
     pub(super) is_busy: &'a dyn Fn(MemberId) -> bool,
     /// The member is known to run a release without non-voting members.
     pub(super) is_early: &'a dyn Fn(MemberId) -> bool,
