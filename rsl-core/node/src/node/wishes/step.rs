@@ -48,9 +48,14 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
             present.get(member).zip(set.get(member)).is_some_and(|(old, new)| is_same_place(old, new));
         (facts.follows)(member) && (stays || is_sole_voter(member))
     };
+    // Protocol version 3 stores a port of the application for each member, which the encoding of the wanted list lacks.
+    let with_app_port = |node: Node| {
+        let app_port = present.get(node.id).map_or(node.app_port, |old| old.app_port);
+        Node { app_port, ..node }
+    };
     let change = |next: MemberSet| match obstacle(present, &next, &|member| works(&next, member), facts) {
         Some(obstacle) => Step::Wait(obstacle),
-        None => Step::Change(next.nodes),
+        None => Step::Change(next.nodes.into_iter().map(with_app_port).collect()),
     };
     let moved =
         |old: &Node| Some(wanted.get(old.id).filter(|new| !is_same_entry(old, new))?.voting(old.is_voting()));

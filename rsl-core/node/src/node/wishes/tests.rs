@@ -8,11 +8,12 @@ use crate::types::{Configuration, Decree, MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 use crate::wire::admin::{Edit, MAX_LISTED};
 
-/// "4" is member 4, "4n" has no vote, and "4m" is at another address.
+/// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address.
 fn node(word: &str) -> Node {
     let (id, ip) =
         (word[..1].parse().unwrap(), [10, 0, word.contains('m').into(), word.as_bytes()[0]].into());
-    Node { id, ip, rsl_port: 1, learn_port: 0, app_port: 0, host_name: "".into() }.voting(!word.contains('n'))
+    let app_port = u16::from(word.contains('a'));
+    Node { id, ip, rsl_port: 1, learn_port: 0, app_port, host_name: "".into() }.voting(!word.contains('n'))
 }
 
 fn set(text: &str) -> MemberSet {
@@ -136,6 +137,13 @@ fn a_primary_moves_only_if_the_others_are_a_majority() {
     assert_eq!(step("1 2 3", "1m 2m 3m", ["", "", "", ""]), change("1m 2 3"));
     assert_eq!(step("1 2 3", "1m 2m 3", ["", "", "", ""]), change("1m 2 3"));
     assert_eq!(step("1 2 3m", "1m 2 3m", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("1 3"))));
+}
+
+/// [WIRE-70]
+#[test]
+fn members_keep_their_application_ports() {
+    assert_eq!(step("1a 2a 3a", "1 2", ["", "", "", ""]), change("1a 2a"));
+    assert_eq!(step("1a 2a 3a", "1 2 3m", ["", "", "", ""]), change("1a 2a 3ma"));
 }
 
 #[test]
