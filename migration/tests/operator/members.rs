@@ -366,3 +366,12 @@ fn a_primary_does_not_leave_the_set_to_a_member_that_hangs() {
         serde_json::from_str::<Value>(&list()).unwrap()["primary"] == id
     });
 }
+
+#[test]
+fn a_forced_change_does_not_release_the_former_members() {
+    for (command, id) in [("set", "101"), ("remove", "102")] {
+        let set = Set::with(2, &["--admin", "socket"]);
+        let said = rsl(&["member", command, text(&set.dir(0)), id, "--force"]).unwrap();
+        assert_has(&said, "keep former members running");
+    }
+}

@@ -24,6 +24,8 @@ use crate::tool::ask::host;
 /// How long a member may take to become primary, and the pause before it is asked again.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// The advice after a forced change, when the removed members may still have the only copies of the data.
+const KEEP_FORMER: &str = "keep former members running until `rsl member list` shows a primary";
 
 /// List, set, add, promote, demote, move or remove the members of a running set, or cancel such a change.
 ///
@@ -135,10 +137,8 @@ impl MemberArgs {
                 warn_about(&nodes);
                 change(set, Edit::Set(nodes), force)?;
                 let names = names(&set.members);
-                Ok(changed(
-                    set,
-                    format_args!("the members are {names}; the replicas of former ones can be ended"),
-                ))
+                let advice = if force { KEEP_FORMER } else { "the replicas of former ones can be ended" };
+                Ok(changed(set, format_args!("the members are {names}; {advice}")))
             }),
             Command::Cancel(common) => common.run("member cancel", |set| {
                 change(set, Edit::Cancel, false)?;
@@ -186,7 +186,11 @@ impl MemberArgs {
                 common.run("member remove", |set| {
                     let id = set.meant(id);
                     change(set, Edit::Remove(id), force)?;
-                    Ok(changed(set, format_args!("member {id} is removed, and its replica can be ended")))
+                    Ok(if force {
+                        changed(set, format_args!("member {id} is removed; {KEEP_FORMER}"))
+                    } else {
+                        changed(set, format_args!("member {id} is removed, and its replica can be ended"))
+                    })
                 })
             }
         }
