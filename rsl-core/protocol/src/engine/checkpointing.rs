@@ -253,14 +253,16 @@ impl Checkpointing {
         }
     }
 
-    /// Turns a pending save into a copy when this replica becomes primary. A save on the primary would block the whole set until it ends.
+    /// Turns a pending or ordered save into a copy when this replica becomes primary. A save on the primary would block the whole set
+    /// until it ends, and its state may hold uncommitted changes. A caller that needs this very replica to save repeats its order [XFER-40].
     pub(super) fn on_promotion(&mut self, cx: &Context) {
+        if !self.copies_checkpoints(cx) {
+            return;
+        }
         let awaited_turn = cx.settings.takes_turns_to_save() && self.held_at.is_none() && !self.is_saving();
-        if awaited_turn
-            && self.copies_checkpoints(cx)
-            && let Some(pending) = self.pending.take()
-        {
-            self.want_copy(cx, pending.at);
+        let pending = self.pending.take_if(|_| awaited_turn).map(|pending| pending.at);
+        if let Some(at) = pending.max(self.ordered.take()) {
+            self.want_copy(cx, at);
         }
     }
 

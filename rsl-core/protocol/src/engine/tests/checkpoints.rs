@@ -434,6 +434,26 @@ fn an_election_cancels_automatic_saves_only() {
     }
 }
 
+/// The save has either awaited its turn, or has failed and awaits its retry [XFER-40].
+#[test]
+fn a_new_primary_copies_the_checkpoint_that_it_was_ordered_to_save() {
+    for saves_in_turn in [true, false] {
+        let parameters = Parameters { saves_in_turn, ..settings(1) };
+        let mut replica = TestReplica::secondary_with(parameters, at(5, 3, 2), ballot(3, 2));
+        replica.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(2), size: 500 }));
+        replica.give(vec![Event::SaveCheckpoint(Decree(4))]);
+        if !saves_in_turn {
+            replica.give(vec![Event::Saved(SaveOutcome::Failed)]);
+        }
+        replica.become_primary();
+        replica.replicate(1, long());
+        assert_eq!(saves(&replica).len(), usize::from(!saves_in_turn));
+        assert_eq!(replica.engine.status().copy_at, Some(Decree(4)));
+        replica.give(vec![Event::SaveCheckpoint(Decree(4))]);
+        assert_eq!(replica.engine.status().saving, saves_in_turn, "a new order waits only for the retry");
+    }
+}
+
 /// A time-based checkpoint starts a log file when it is due, but only with the next vote [XFER-32] [STOR-23]
 /// [STOR-25].
 #[test]
