@@ -12,7 +12,7 @@ use rsl_core::replica::{Copying, check_backup_path, write_backup, write_state_ba
 use rsl_core::storage::tools::Exactly;
 use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Answer, Findings, Request};
+use rsl_core::wire::admin::{Answer, Description, Findings, Request};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
@@ -47,8 +47,10 @@ impl CheckpointArgs {
     /// Returns the member that has the checkpoint.
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
+        let all = set.survey();
+        let decree = last_acknowledged(&primary, all.values().flatten().map(|member| &member.said));
         if let Some(id) = self.on {
-            return save(set, id, primary.acknowledged(), true);
+            return save(set, id, decree, true);
         }
         let mut attempts = set.members.nodes.len().max(1);
         loop {
@@ -60,13 +62,22 @@ impl CheckpointArgs {
                 }),
             }?;
             attempts -= 1;
-            match save(set, saver, primary.acknowledged(), false) {
+            match save(set, saver, decree, false) {
                 // A member that has gone silent is not chosen again.
                 Err(why) if attempts > 0 && set.contact(saver).is_err() => set.progress(why),
                 saved => return saved,
             }
         }
     }
+}
+
+/// A decree that covers every acknowledged request. The word of `primary` is not enough, because a primary that is cut off keeps its role
+/// for a while. A member that neither leads nor is ready does not count, because it may have another history.
+fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a Description>) -> Decree {
+    members
+        .filter(|said| said.primary == said.member || said.unready.is_empty())
+        .map(|said| said.passed)
+        .fold(primary.acknowledged(), Ord::max)
 }
 
 /// Whether a member is a primary that the legacy library would never ask to save. A service may apply changes at the primary before it
@@ -267,5 +278,31 @@ impl BackupArgs {
         newest.ok_or_else(|| {
             "no member that takes commands from here has a checkpoint of a sound state".to_owned()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_covers_what_the_successor_of_a_deposed_primary_has_acknowledged() {
+        let [deposed, successor, secondary] = [1, 2, 3].map(MemberId::from_number);
+        let primary = Primary::Legacy(deposed, Decree(5));
+        for (member, unready, passed, expected) in [
+            (successor, "it lags", 9, 9),
+            (secondary, "", 8, 8),
+            (secondary, "", 4, 5),
+            (secondary, "it differs", 9, 5),
+        ] {
+            let said = Description {
+                member,
+                primary: successor,
+                passed: Decree(passed),
+                unready: unready.to_owned(),
+                ..Description::default()
+            };
+            assert_eq!(last_acknowledged(&primary, std::iter::once(&said)), Decree(expected));
+        }
     }
 }
