@@ -7,9 +7,10 @@ use super::Files;
 /// The free space is checked after this many bytes of a checkpoint.
 const SPACE_CHECK_BYTES: usize = 1 << 20;
 
-/// The free space that a replica keeps with log files of this size.
+/// The free space that a replica keeps with log files of this size. A checkpoint is written in whole blocks, so the reserve has to hold
+/// one block and what the log appends meanwhile.
 pub fn reserve_for(max_log_len: u64) -> u64 {
-    (2 * max_log_len).clamp(4 << 20, 64 << 20)
+    (2 * max_log_len).clamp(8 << 20, 64 << 20)
 }
 
 impl Files {
@@ -73,5 +74,18 @@ impl<T: Write> Write for MakingRoom<'_, T> {
 impl<T: Read> Read for MakingRoom<'_, T> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.stream.read(into).inspect(|count| self.count(*count))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rsl_core_protocol::format::BLOCK_SIZE;
+
+    use super::*;
+
+    #[test]
+    fn a_block_of_a_checkpoint_leaves_room_for_the_shortest_log() {
+        let log_len = 1 << 20;
+        assert!(reserve_for(log_len) >= u64::from(BLOCK_SIZE) + 2 * log_len);
     }
 }
